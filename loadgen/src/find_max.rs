@@ -5,6 +5,7 @@ use crate::histogram::quantile;
 use crate::interrupts;
 use crate::judge::{BUSY_SHARE_MAX, OVERLOADED, PATH_OVERLOADED};
 use crate::output::{grouped, time};
+use crate::parse::name_of;
 use crate::result::{HIGHEST_RATE, RunResult, TargetSeen, decode};
 use crate::workload::Kind;
 
@@ -116,7 +117,7 @@ fn limit_of(run: &RunResult) -> &'static str {
     let is_server = is_slow
         || has_reason(OVERLOADED)
         || faults.iter().any(|&count| count > 0)
-        || run.workload.kind == Kind::Churn.name();
+        || run.workload.kind == name_of(Kind::Churn);
     match is_saturated {
         false if has_reason(PATH_OVERLOADED) => "the network or the disk",
         false if is_server => "the server",

@@ -6,6 +6,7 @@ use crate::engine::Outcome;
 use crate::histogram::{LatencySet, quantile};
 use crate::host::{Fingerprint, ProcessUsage};
 use crate::outage::Outage;
+use crate::parse::name_of;
 use crate::result::{
     Counts, Histograms, Interval, Lane, MemberCounts, Rates, RunResult, SCHEMA_VERSION, ServerUsage, Usage,
     Verdict, WorkloadSummary, encode,
@@ -297,7 +298,7 @@ fn summary(workload: &Workload, address: &Address) -> WorkloadSummary {
         Pacing::Closed { window } => ("closed", None, Some(window)),
     };
     WorkloadSummary {
-        kind: workload.kind.name().to_owned(),
+        kind: name_of(workload.kind),
         dialect: workload.dialect,
         address: format!("{}{address}{others}", workload.transport.scheme()),
         connections: workload.connections(),

@@ -47,7 +47,7 @@ impl Target {
             |seen: f64| if self.metric == Metric::Rate { seen >= self.bound } else { seen <= self.bound };
         TargetSeen {
             asked: self.to_string(),
-            seen: seen.map_or("not measured".to_owned(), |seen| self.metric.text(seen)),
+            seen: seen.map_or("not measured".to_owned(), |seen| self.metric.words(seen).1),
             pass: seen.is_some_and(reached),
         }
     }
@@ -74,34 +74,30 @@ impl Target {
 }
 
 impl Metric {
-    fn text(self, value: f64) -> String {
-        match self {
-            Metric::Response(_) | Metric::ResponseMost => time(value as u64),
-            Metric::Rate => format!("{} msg/s", crate::output::grouped(value)),
-            Metric::Cpu => format!("{value:.0} ns"),
-            Metric::Cores => format!("{value:.2}"),
-            Metric::Growth => format!("{:.2} MiB", value / MIB),
-            Metric::Moved => format!("{value:.4}"),
-        }
-    }
-
-    fn name(self) -> String {
-        match self {
-            Metric::Response(share) => format!("response p{}", (share * 1e7).round() / 1e5),
-            Metric::ResponseMost => "longest response".to_owned(),
-            Metric::Rate => "delivered".to_owned(),
-            Metric::Cpu => "server CPU per message".to_owned(),
-            Metric::Cores => "server cores".to_owned(),
-            Metric::Growth => "server memory growth per 100 000 messages".to_owned(),
-            Metric::Moved => "share of messages whose key moved".to_owned(),
-        }
+    /// Its name, and a value with its unit.
+    fn words(self, value: f64) -> (String, String) {
+        let (name, text) = match self {
+            Metric::Response(share) => {
+                (&*format!("response p{}", (share * 1e7).round() / 1e5), time(value as u64))
+            }
+            Metric::ResponseMost => ("longest response", time(value as u64)),
+            Metric::Rate => ("delivered", format!("{} msg/s", crate::output::grouped(value))),
+            Metric::Cpu => ("server CPU per message", format!("{value:.0} ns")),
+            Metric::Cores => ("server cores", format!("{value:.2}")),
+            Metric::Growth => {
+                ("server memory growth per 100 000 messages", format!("{:.2} MiB", value / MIB))
+            }
+            Metric::Moved => ("share of messages whose key moved", format!("{value:.4}")),
+        };
+        (name.to_owned(), text)
     }
 }
 
 impl fmt::Display for Target {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let most = if self.metric == Metric::Rate { "at least" } else { "at most" };
-        write!(formatter, "{} {most} {}", self.metric.name(), self.metric.text(self.bound))
+        let (name, bound) = self.metric.words(self.bound);
+        write!(formatter, "{name} {most} {bound}")
     }
 }
 

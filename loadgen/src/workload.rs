@@ -1,8 +1,9 @@
 //! What is run: subjects, sizes and pacing, and which connection has which subjects.
 
 use crate::dialect::Dialect;
-use crate::parse::{name_of, parse_lane, parse_share, parse_time, parse_work};
+use crate::parse::{parse_lane, parse_share, parse_time, parse_work};
 use crate::transport::Transport;
+use clap::Parser;
 use ringbolt_protocol::command::Priority;
 use ringbolt_ring::Address;
 use std::fmt;
@@ -30,12 +31,6 @@ pub enum Kind {
     /// Submit tasks, and wait for each result; `tasks` has more options
     #[value(name = "task-calls")]
     TaskCalls,
-}
-
-impl Kind {
-    pub fn name(self) -> String {
-        name_of(self)
-    }
 }
 
 /// When messages are sent.
@@ -186,13 +181,6 @@ pub struct Members {
     pub keys: u32,
 }
 
-impl Default for Members {
-    fn default() -> Members {
-        let work = WorkTime::default();
-        Members { group: GROUP.to_owned(), work, nak_share: 0.0, silent_share: 0.0, keys: 0 }
-    }
-}
-
 impl Members {
     pub fn takes_time(&self) -> bool {
         !self.work.most.is_zero()
@@ -219,12 +207,12 @@ pub struct Node {
 }
 
 /// Its flags are those of a run of messages. A command fills in the other fields.
-#[derive(clap::Args, Clone, Debug)]
+#[derive(Parser, Clone, Debug)]
 pub struct Workload {
     #[arg(skip)]
     pub name: String,
     /// The first tokens of all subjects.
-    #[arg(skip)]
+    #[arg(skip = PREFIX)]
     pub prefix: String,
     /// Traffic pattern
     #[arg(id = "workload", long = "workload", value_name = "WORKLOAD", default_value = "pubsub")]
@@ -263,7 +251,7 @@ pub struct Workload {
     #[arg(skip = Pacing::Closed { window: 1 })]
     pub pacing: Pacing,
     /// Maximum messages per frame, from 1 to 1024 (native protocol only)
-    #[arg(long, value_name = "N", default_value_t = 1, requires = "closed", help_heading = "Pacing")]
+    #[arg(long, value_name = "N", default_value_t = 1, help_heading = "Pacing")]
     pub batch: u32,
     /// Priorities assigned to the subjects round-robin, such as critical,normal,background
     #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = parse_lane)]
@@ -307,33 +295,13 @@ pub const PREFIX: &str = "rb";
 pub const GROUP: &str = "workers";
 
 impl Workload {
-    /// One publisher and one subscriber in a closed loop, without a duration. A command fills in the rest.
+    /// One publisher and one subscriber in a closed loop. A command fills in the rest.
     pub(crate) fn named(name: String) -> Workload {
-        Workload {
-            name,
-            prefix: PREFIX.to_owned(),
-            kind: Kind::PubSub,
-            dialect: Dialect::Nats,
-            transport: Transport::default(),
-            other_nodes: Vec::new(),
-            admin: None,
-            remote: Default::default(),
-            publishers: 1,
-            subscribers: 1,
-            stalled: 0,
-            subjects: 1,
-            wildcard_share: 0.0,
-            payload: Sizes::Fixed(128),
-            pacing: Pacing::Closed { window: 1 },
-            batch: 1,
-            lanes: Vec::new(),
-            members: Members::default(),
-            may_shed: false,
-            warm_up: Duration::ZERO,
-            duration: Duration::ZERO,
-            count: None,
-            driver_cores: Vec::new(),
-        }
+        Workload { name, publishers: 1, subscribers: 1, subjects: 1, ..Workload::parse_from([""]) }
+    }
+
+    pub fn is_open_loop(&self) -> bool {
+        matches!(self.pacing, Pacing::Open { .. })
     }
 
     pub fn connections(&self) -> u32 {

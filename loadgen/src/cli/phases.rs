@@ -5,6 +5,7 @@ use crate::files::read_file;
 use crate::fleet::{self, Member};
 use crate::launcher::Reached;
 use crate::output::{Destination, Report};
+use crate::parse::name_of;
 use crate::progress::Reporter;
 use crate::result::RunResult;
 use crate::series::{Series, Turn};
@@ -43,7 +44,7 @@ impl PhasesArgs {
         })?;
         if self.check {
             for workload in phases.iter().flatten().map(|load| &load.trial.workload) {
-                let (kind, connections) = (workload.kind.name(), workload.connections());
+                let (kind, connections) = (name_of(workload.kind), workload.connections());
                 say(format_args!(
                     "{}: {kind}, {connections} connections, {:?}\n",
                     workload.name, workload.duration

@@ -7,8 +7,9 @@ use super::tasks::TasksArgs;
 use super::transport::{Protocol, dialects};
 use crate::dialect::Dialect;
 use crate::launcher::{ServerPlan, Storage};
+use crate::parse::name_of;
 use crate::trial::{Job, Trial};
-use crate::workload::{CLIENTS, Kind, Members, Pacing, Sizes, Workload};
+use crate::workload::{CLIENTS, Kind, Pacing, Sizes, Workload};
 use crate::{production, streams, tasks};
 use clap::Parser;
 use clap::builder::PossibleValue;
@@ -24,6 +25,7 @@ fn preset_value((connections, rate, payload): (u32, f64, usize)) -> PossibleValu
 }
 
 #[derive(Parser, Clone, Debug)]
+#[command(mut_arg("batch", |flag| flag.requires("closed")))]
 pub struct RunArgs {
     #[command(flatten)]
     pub shared: SharedArgs,
@@ -59,14 +61,8 @@ pub struct RunArgs {
     #[arg(long, conflicts_with_all = ["rate", "ramp", "arrival", "find_max"], help_heading = "Pacing")]
     pub closed: bool,
     /// Messages in flight per publisher with --closed
-    #[arg(
-        long,
-        value_name = "N",
-        default_value_t = 1,
-        value_parser = clap::value_parser!(u32).range(1..),
-        requires = "closed",
-        help_heading = "Pacing"
-    )]
+    #[arg(long, value_name = "N", default_value_t = 1, requires = "closed", help_heading = "Pacing")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     pub window: u32,
 }
 
@@ -108,10 +104,10 @@ impl RunArgs {
         let mut trial = if matches!(job, Job::Messages) {
             self.shared.trial(job, self.messages(), self.dialect, &self.process, server)?
         } else if let Some(flag) = self.option_of_messages(nodes) {
-            return Err(format!("{flag} does not apply to --workload {}", kind.name()));
+            return Err(format!("{flag} does not apply to --workload {}", name_of(kind)));
         } else {
             let Workload { warm_up, duration, count, payload, .. } = self.workload.clone();
-            let own = Workload { warm_up, duration, count, payload, ..Workload::named(kind.name()) };
+            let own = Workload { warm_up, duration, count, payload, ..Workload::named(name_of(kind)) };
             let server = ServerPlan { storage: Storage::Temporary, ..server };
             self.shared.trial(job, own, self.dialect.with_nats(), &self.process, server)?
         };
@@ -136,6 +132,7 @@ impl RunArgs {
     /// The first given option that only messages have. Streams and tasks use one thread, and NATS.
     fn option_of_messages(&self, addresses: usize) -> Option<&'static str> {
         let (own, is_stream) = (&self.workload, self.workload.kind == Kind::StreamPublish);
+        let plain = Workload::named(String::new());
         first_of([
             ("--publishers", own.publishers != CLIENTS),
             ("--subscribers", own.subscribers != CLIENTS),
@@ -150,14 +147,14 @@ impl RunArgs {
             ("--unix or --shm", self.unix || self.shm),
             ("--production", self.production),
             ("--dialect", !matches!(self.dialect.dialect(), Dialect::Native | Dialect::Nats)),
-            ("an option of lanes or groups", !own.lanes.is_empty() || own.members != Members::default()),
+            ("an option of lanes or groups", !own.lanes.is_empty() || own.members != plain.members),
         ])
     }
 
     /// The workload of messages, with what its preset and its kind decide.
     fn messages(&self) -> Workload {
         let mut workload = self.workload.clone();
-        workload.name = self.preset.clone().unwrap_or(workload.kind.name());
+        workload.name = self.preset.clone().unwrap_or(name_of(workload.kind));
         workload.subjects = self.subjects.unwrap_or(workload.publishers);
         if let Some((connections, _, payload)) = self.preset() {
             [workload.publishers, workload.subscribers, workload.subjects] = [connections / 2; 3];

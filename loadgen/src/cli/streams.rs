@@ -66,8 +66,7 @@ pub struct CommonArgs {
 
 /// From `streams` and its flags, as one string.
 pub fn read_streams(flags: &str) -> Result<Trial, String> {
-    let args = StreamsArgs::try_parse_from(flags.split_whitespace()).map_err(|error| error.to_string())?;
-    args.trial()
+    StreamsArgs::try_parse_from(flags.split_whitespace()).map_err(|error| error.to_string())?.trial()
 }
 
 impl StreamsArgs {

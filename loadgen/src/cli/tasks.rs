@@ -75,8 +75,9 @@ impl TasksArgs {
     }
 
     pub fn trial(&self) -> Result<Trial, String> {
-        let plan = self.plan();
+        let mut plan = self.plan();
         self.refuse_options(&plan)?;
+        plan.mix.shares = tasks::parse_shares(&plan.mix.mix).map_err(|error| format!("--mix: {error}"))?;
         self.mistake(&plan).map_or(Ok(()), Err)?;
         let (mut node_cores, drivers) = self.cores()?;
         let (operation, tasks, pacing) = (plan.workload, plan.tasks(), self.default_pacing(&plan, drivers));

@@ -229,7 +229,7 @@ impl Connections {
         let Endpoint { dialect, transport, .. } = self.layout.node_of(index);
         let own = self.layout.places[index].credentials.clone();
         let own = own.map(|credentials| Transport { credentials: Some(credentials), ..transport.clone() });
-        self.links.set_wire(index, Wire::new(own.as_ref().unwrap_or(transport), *dialect));
+        *self.links.wire(index) = Wire::new(own.as_ref().unwrap_or(transport), *dialect);
         session.out().clear();
         let line = &mut session.lines[index];
         line.state = State::LoggingIn;
@@ -285,7 +285,7 @@ impl Connections {
         self.silences[self.layout.places[index].node] = Silence::since(session.now);
         heard = heard.and_then(|()| connection.parser.take(bytes, session, load));
         // A wire may have something to answer.
-        if self.links.has_wire(index) {
+        if self.links.wire(index).is_some() {
             session.out();
         }
         let (state, last_words) = (session.lines[index].state, connection.parser.last_words.take());

@@ -96,14 +96,10 @@ impl Links {
         Ok(())
     }
 
-    /// Call this before the first send.
-    pub fn set_wire(&mut self, index: usize, wire: Option<Box<Wire>>) {
-        self.all[index].wire = wire;
-    }
-
+    /// Set it before the first send.
     #[inline]
-    pub fn has_wire(&self, index: usize) -> bool {
-        self.all[index].wire.is_some()
+    pub fn wire(&mut self, index: usize) -> &mut Option<Box<Wire>> {
+        &mut self.all[index].wire
     }
 
     #[inline]

@@ -270,20 +270,14 @@ impl Session {
         self.is_troubled && self.now > sent_at + DRILL_PATIENCE.as_nanos() as u64
     }
 
-    /// When a request for so many messages was due, if one is.
-    #[inline]
-    pub fn take_due(&mut self, messages: u64) -> Option<u64> {
-        self.meter.take_due(self.now, messages)
-    }
-
-    /// The same for a load with a window. While that is full, the delay is the server's.
+    /// When a request for so many messages was due, if one is. Without room, the delay is the server's.
     #[inline]
     pub fn take_due_if(&mut self, has_room: bool, messages: u64) -> Option<u64> {
         if !has_room {
             self.meter.hold(self.now);
             return None;
         }
-        self.take_due(messages)
+        self.meter.take_due(self.now, messages)
     }
 
     /// Counts an answer of so many messages of this size.

@@ -3,6 +3,7 @@
 use super::distribution::{Distribution, Reading};
 use super::side::Round;
 use super::statistics::Difference;
+use crate::parse::name_of;
 use crate::result::RunResult;
 use crate::workload::Kind;
 use serde::Serialize;
@@ -70,7 +71,7 @@ impl Metric {
     pub fn generator_part(self, round: &Round) -> Option<f64> {
         match self.source {
             // A churning client is also late when it waits for the server.
-            _ if round.header.workload.get("kind").is_some_and(|kind| *kind == Kind::Churn.name()) => None,
+            _ if round.header.workload.get("kind").is_some_and(|kind| *kind == name_of(Kind::Churn)) => None,
             Source::Latency(read) => Some(read(&round.send_delay)?.value),
             Source::Rate => {
                 let RunResult { intervals, rates, .. } = round.run.as_ref()?;

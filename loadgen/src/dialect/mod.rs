@@ -58,8 +58,8 @@ impl Dialect {
         match self {
             Dialect::Native => encode_control(&Control::Hello(native::HELLO), out),
             Dialect::Nats => nats::greet(out),
-            Dialect::Mqtt | Dialect::MqttQos1 => mqtt::greet(out),
-            Dialect::MqttSessions => mqtt::start_session(out),
+            Dialect::Mqtt | Dialect::MqttQos1 => mqtt::greet(false, out),
+            Dialect::MqttSessions => mqtt::greet(true, out),
             Dialect::Redis | Dialect::Raw => {}
         }
     }

@@ -23,13 +23,12 @@ const CLEAN_SESSION: u8 = 2;
 /// The persistent sessions that this process has started and not deleted.
 static SESSIONS: AtomicU32 = AtomicU32::new(0);
 
-pub(super) fn greet(out: &mut Vec<u8>) {
-    // The server makes up a client id.
-    connect("", CLEAN_SESSION, out);
-}
-
-pub(super) fn start_session(out: &mut Vec<u8>) {
-    connect(&client_id(SESSIONS.fetch_add(1, Ordering::Relaxed)), 0, out);
+/// For a clean session, the server makes up a client id.
+pub(super) fn greet(is_persistent: bool, out: &mut Vec<u8>) {
+    match is_persistent {
+        true => connect(&client_id(SESSIONS.fetch_add(1, Ordering::Relaxed)), 0, out),
+        false => connect("", CLEAN_SESSION, out),
+    }
 }
 
 /// For each session that was started, the CONNECT that deletes it.

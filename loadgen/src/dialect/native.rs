@@ -42,15 +42,10 @@ pub(super) fn publish_head(message: &Outgoing<'_>, out: &mut Vec<u8>) {
 pub(super) fn parse(input: &[u8]) -> Parsed<'_> {
     let explain =
         |error| wrong_port::instead_of(wrong_port::NATIVE_PORT, input).unwrap_or_else(|| format!("{error}"));
-    match decode_frame(input, &LIMITS).map_err(explain)? {
-        Decoded::Incomplete { .. } => Ok(None),
-        Decoded::Frame { frame, consumed } => Ok(Some((incoming(&frame), consumed))),
-    }
-}
-
-#[inline]
-fn incoming<'a>(frame: &Frame<'a>) -> Incoming<'a> {
-    match frame {
+    let Decoded::Frame { frame, consumed } = decode_frame(input, &LIMITS).map_err(explain)? else {
+        return Ok(None);
+    };
+    let incoming = match &frame {
         Frame::Deliver(deliver) => Incoming::Message(Message {
             subscription: deliver.subscription_id,
             reply: deliver.reply,
@@ -68,5 +63,6 @@ fn incoming<'a>(frame: &Frame<'a>) -> Incoming<'a> {
             Incoming::Other
         }
         Frame::Control(_) | Frame::Publish(_) | Frame::PublishBatch(_) => Incoming::Other,
-    }
+    };
+    Ok(Some((incoming, consumed)))
 }

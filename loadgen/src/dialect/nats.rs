@@ -4,8 +4,8 @@ use super::messages::{Incoming, Message, Outgoing, Parsed, number};
 use super::wrong_port;
 use crate::builds;
 use ringbolt_protocol::command::Priority;
-use ringbolt_protocol::nats::Connect;
 use ringbolt_protocol::nats::client::{self, Limits, ServerOp, encode};
+use serde_json::{Value, json};
 use std::sync::LazyLock;
 
 /// The errors after which a server keeps the connection open.
@@ -13,16 +13,17 @@ const REFUSALS: [&str; 4] = ["Permissions Violation", "Subject'", "Group", "maxi
 
 pub(super) fn greet(out: &mut Vec<u8>) {
     // Encoded once, because the churn workload connects in a loop.
-    static CONNECT: LazyLock<Vec<u8>> = LazyLock::new(|| {
-        let (mut options, mut line) = (Connect::default(), Vec::new());
-        (options.verbose, options.pedantic) = (false, false);
-        (options.headers, options.no_responders) = (true, true);
-        [options.name, options.lang, options.version] =
-            ["ringbolt-loadgen", "rust", env!("CARGO_PKG_VERSION")].map(str::to_owned);
-        encode::connect(&mut line, &options);
-        line
-    });
-    out.extend_from_slice(&CONNECT);
+    static CONNECT: LazyLock<String> = LazyLock::new(|| connect(json!({})));
+    out.extend_from_slice(CONNECT.as_bytes());
+}
+
+/// The line that presents these credentials, which may be none.
+pub(crate) fn connect(mut options: Value) -> String {
+    [options["verbose"], options["pedantic"]] = [false; 2].map(Value::from);
+    [options["headers"], options["no_responders"]] = [true; 2].map(Value::from);
+    [options["name"], options["lang"], options["version"]] =
+        ["ringbolt-loadgen", "rust", env!("CARGO_PKG_VERSION")].map(Value::from);
+    format!("CONNECT {options}\r\n")
 }
 
 pub(super) fn subscribe(subscription: u32, pattern: &str, group: Option<&str>, out: &mut Vec<u8>) {
@@ -74,7 +75,7 @@ pub(super) fn parse(input: &[u8]) -> Parsed<'_> {
 }
 
 /// The `INFO` with which `input` begins.
-pub(crate) fn info(input: &[u8]) -> Option<serde_json::Value> {
+pub(crate) fn info(input: &[u8]) -> Option<Value> {
     let Ok(Some((ServerOp::Info(info), _))) = operation(input) else { return None };
     Some(serde_json::from_slice(info).unwrap_or_default())
 }

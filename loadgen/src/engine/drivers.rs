@@ -9,7 +9,7 @@ use crate::interrupts;
 use crate::observer::Observer;
 use crate::outage::Timeline;
 use crate::progress::Reporter;
-use crate::workload::{Pacing, Workload};
+use crate::workload::Workload;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -46,7 +46,7 @@ pub(crate) fn run_drivers<T: Send>(
     let (shared, drive) = (Arc::new(Shared::new(workload.driver_cores.len())), &drive);
     let window =
         Window::of(if counts_answers { Duration::ZERO } else { workload.warm_up }, workload.duration);
-    let awaits_drivers = counts_answers && matches!(workload.pacing, Pacing::Closed { .. });
+    let awaits_drivers = counts_answers && !workload.is_open_loop();
     let (outcome, ended) = std::thread::scope(|scope| {
         let start = |number| {
             let stage = Stage {

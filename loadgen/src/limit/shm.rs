@@ -34,7 +34,7 @@ pub fn run(path: &Path, spin: bool, connections_max: usize) -> io::Result<()> {
 fn serve(listener: &UnixListener, spin: bool, connections_max: usize) -> io::Result<()> {
     listener.set_nonblocking(true)?;
     let (mut peers, mut buffer) = (Vec::<Peer>::new(), vec![0; READ_BYTES]);
-    while interrupts::check().is_ok() {
+    while !interrupts::caught() {
         if peers.iter().any(|peer| peer.is_closed) {
             peers.retain(|peer| !peer.is_closed);
             route(&mut peers);

@@ -12,6 +12,7 @@ use crate::client::Client;
 use crate::launcher::ServerProcess;
 use crate::parse::parse_count;
 use crate::words::say;
+use clap::{Args, value_parser};
 use std::process::ExitCode;
 use std::time::Instant;
 use tempfile::NamedTempFile;
@@ -23,10 +24,10 @@ const SAMPLES: u64 = 20;
 /// From the first tenth to the last, memory may grow by this fraction of the limit.
 const GROWTH_MAX: f64 = 0.125;
 
-#[derive(clap::Args, Debug)]
+#[derive(Args, Debug)]
 pub struct Plan {
     /// Memory limit of the server's cgroup
-    #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = clap::value_parser!(u32).range(16..))]
+    #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = value_parser!(u32).range(16..))]
     pub memory: u32,
     /// Messages in the stream
     #[arg(long, value_name = "N", default_value = "50M", value_parser = parse_count)]
@@ -55,7 +56,8 @@ pub fn run(plan: &Plan, site: &Site) -> Result<ExitCode, String> {
 
 fn measure(plan: &Plan, site: &Site, mut server: ServerProcess) -> Result<(), String> {
     let Plan { messages, keys, memory } = *plan;
-    let stream = Store::new(0, Keys::None, site.payload_bytes).with_direct_gets();
+    let mut stream = Store::new(0, Keys::None, site.payload_bytes);
+    stream.permission = Some("allow_direct");
     let bucket = Store::new(1, Keys::Cycle(keys), site.payload_bytes);
     let growth = site.drive(&server, |client| fill_stream(client, &stream, messages, server.pid()))?;
     if keys > 0 {

@@ -5,7 +5,6 @@ use crate::client::Client;
 use crate::histogram::{new_histogram, quantile};
 use crate::metrics::Metrics;
 use hdrhistogram::Histogram;
-use std::fmt;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -64,16 +63,14 @@ impl Checkpoints {
         }
     }
 
+    pub fn line(&self) -> String {
+        let [during, outside] = [&self.during, &self.outside].map(crate::output::summary);
+        format!("  during {} checkpoints: {during}; outside: {outside}\n", self.count)
+    }
+
     /// P99 during them, by P99 outside.
     pub fn ratio(&self) -> Option<f64> {
         Some(quantile(&self.during, 0.99)? as f64 / quantile(&self.outside, 0.99)? as f64)
-    }
-}
-
-impl fmt::Display for Checkpoints {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [during, outside] = [&self.during, &self.outside].map(crate::output::summary);
-        write!(out, "during {} checkpoints: {during}; outside: {outside}", self.count)
     }
 }
 

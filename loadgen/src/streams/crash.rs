@@ -58,9 +58,7 @@ pub fn crash(
     after: Duration,
     rounds: u32,
 ) -> Result<ExitCode, String> {
-    let Pacing::Closed { window } = workload.pacing else {
-        return Err("--crash-after cannot be combined with --rate".to_owned());
-    };
+    let Pacing::Closed { window } = workload.pacing else { unreachable!("--crash-after excludes --rate") };
     let (stores, mut server) = (Store::all(plan, workload), site.start(Vec::new())?);
     let mut ledgers: Vec<Ledger> = stores.iter().map(|_| Ledger::default()).collect();
     let (sizes, began) = ((window.into(), plan.batch), Instant::now());

@@ -21,7 +21,8 @@ pub struct Getter<'s> {
     /// By token: when it was last sent.
     sent_at: Vec<u64>,
     random: u64,
-    api: String,
+    /// The length of the API's own subject, with which `subject` begins.
+    api_bytes: usize,
     subject: Vec<u8>,
 }
 
@@ -32,22 +33,10 @@ impl<'s> Getter<'s> {
             Get::Batch => batch.min(keys),
             Get::MultiLast => keys,
         };
-        let api = format!("$JS.API.DIRECT.GET.{}", store.name);
+        let subject = format!("$JS.API.DIRECT.GET.{}", store.name).into_bytes();
         let (requests, free) = (vec![None; window as usize], (0..window).collect());
-        let (sent, sent_at) = (VecDeque::new(), vec![0; window as usize]);
-        Getter {
-            store,
-            get,
-            keys,
-            count,
-            requests,
-            free,
-            sent,
-            sent_at,
-            random: 0,
-            subject: api.clone().into_bytes(),
-            api,
-        }
+        let (sent, sent_at, api_bytes) = (VecDeque::new(), vec![0; window as usize], subject.len());
+        Getter { store, get, keys, count, requests, free, sent, sent_at, random: 0, api_bytes, subject }
     }
 
     /// None if it is not what was due.
@@ -91,7 +80,7 @@ impl Load for Getter<'_> {
             let token = self.free.pop().expect("the window has room");
             self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
             let first = 1 + (((self.random >> 32) * (self.keys - self.count + 1)) >> 32);
-            self.subject.truncate(self.api.len());
+            self.subject.truncate(self.api_bytes);
             let body = match self.get {
                 Get::Key if self.store.keys == Keys::None => format!("{{\"seq\":{first}}}"),
                 Get::Key => {

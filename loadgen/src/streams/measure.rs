@@ -69,12 +69,12 @@ pub(crate) fn measure(
         run.verdict.warnings.push(warning.to_owned());
     }
     run.workload.options = plan.options();
-    if plan.consumes() && matches!(workload.pacing, Pacing::Closed { .. }) {
+    if plan.consumes() && !workload.is_open_loop() {
         // Storing the messages stands in for it.
         run.workload.warm_up_seconds = 0.0;
     }
     run.particulars = Some(Particulars {
-        text: checkpoints.iter().map(|seen| format!("  {seen}\n")).collect(),
+        text: checkpoints.iter().map(Checkpoints::line).collect(),
         figures: json!({ "checkpoint_slowdown": checkpoints.and_then(|seen| seen.ratio()) }),
         waiting: None,
     });
@@ -100,7 +100,7 @@ impl Run<'_, '_> {
             Pacing::Closed { window } => window.into(),
             Pacing::Open { .. } => OPEN_WINDOW.max(batch),
         };
-        if self.plan.consumes() && matches!(self.workload.pacing, Pacing::Open { .. }) {
+        if self.plan.consumes() && self.workload.is_open_loop() {
             return self.follow(store, consumer, window);
         }
         if self.plan.consumes() || matches!(operation, Operation::KvGet | Operation::KvWatch) {

@@ -124,7 +124,7 @@ impl Load for Publisher<'_> {
             let messages = self.batch.min(self.last.saturating_sub(writer.sent()));
             passed += 1;
             if messages > 0 && writer.sent_at.len() as u64 + self.batch <= self.window {
-                let Some(due) = session.take_due(messages) else { return Ok(()) };
+                let Some(due) = session.meter.take_due(session.now, messages) else { return Ok(()) };
                 passed = 0;
                 for sequence in writer.sent() + 1..=writer.sent() + messages {
                     self.subject.clear();

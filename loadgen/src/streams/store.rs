@@ -32,7 +32,7 @@ pub struct Store {
     /// Whether each message has a `Nats-Msg-Id`.
     has_ids: bool,
     /// A switch of its configuration that its load needs.
-    permission: Option<&'static str>,
+    pub permission: Option<&'static str>,
     replicas: u8,
     place: u16,
     pub payload_bytes: usize,
@@ -76,10 +76,6 @@ impl Store {
             payload_bytes,
             pattern: Pattern::new(payload_bytes),
         }
-    }
-
-    pub fn with_direct_gets(self) -> Store {
-        Store { permission: Some("allow_direct"), ..self }
     }
 
     /// Those of a run.

@@ -350,7 +350,7 @@ impl Load for Jobs<'_> {
         let (workers, publishers) = (self.held.len(), self.inboxes.len() - self.held.len());
         while self.published < last
             && let Some(index) = session.next_ready(workers, publishers, self.published as usize)
-            && let Some(due) = session.take_due(1)
+            && let Some(due) = session.meter.take_due(session.now, 1)
         {
             self.publish(index, due, session)?;
         }
@@ -361,19 +361,14 @@ impl Load for Jobs<'_> {
         // A worker's times are short beside that for a whole buffer.
         session.read_clock();
         let index = session.selected();
-        match message.subscription {
-            JOBS if index < self.held.len() => self.take_job(index, message, session),
-            RESULTS => self.take_result(message, session),
-            STORED if message.payload.starts_with(br#"{"stream":"#) && !is_error(message.payload) => {
-                self.confirmed += 1;
-                Ok(())
-            }
-            SETTLED if !message.headers.starts_with(b"NATS/1.0 ") => {
-                self.confirmed += 1;
-                Ok(())
-            }
-            _ => Err(unexpected("the confirmation of a stored job", message)),
-        }
+        let is_confirmation = match message.subscription {
+            JOBS if index < self.held.len() => return self.take_job(index, message, session),
+            RESULTS => return self.take_result(message, session),
+            STORED => message.payload.starts_with(br#"{"stream":"#) && !is_error(message.payload),
+            other => other == SETTLED && !message.headers.starts_with(b"NATS/1.0 "),
+        };
+        self.confirmed += u64::from(is_confirmation);
+        if is_confirmation { Ok(()) } else { Err(unexpected("the confirmation of a stored job", message)) }
     }
 
     fn notice(&mut self, change: Change<'_>, session: &mut Session) {

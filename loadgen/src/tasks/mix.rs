@@ -16,8 +16,6 @@ const KINDS: [(&str, Kind); 6] = [
 /// The least is that of `ringbolt task setup`: half of it is a step's deadline.
 const MAX_AGES: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(10_000 * 3600)];
 
-type Shares = Vec<(f64, Kind)>;
-
 #[derive(Args, Clone, Debug)]
 pub struct Mix {
     /// Number of capabilities
@@ -33,9 +31,11 @@ pub struct Mix {
     #[arg(skip)]
     pub input_bytes: Option<usize>,
     /// Shares of the kinds output, children, signal, timer and lasting; the rest is plain
-    #[arg(id = "mix", long = "mix", value_name = "KIND=SHARE,...", value_parser = parse_shares)]
+    #[arg(long, value_name = "KIND=SHARE,...")]
     #[arg(default_value = "output=0.1,children=0.05,signal=0.05,timer=0.05", help_heading = "Mixed")]
-    pub shares: Shares,
+    pub mix: String,
+    #[arg(skip)]
+    pub shares: Vec<(f64, Kind)>,
     /// How long tasks and output are kept
     #[arg(long, value_name = "TIME", value_parser = parse_age, default_value = "2m", help_heading = "Mixed")]
     pub max_age: Duration,
@@ -65,8 +65,8 @@ fn parse_age(text: &str) -> Result<Duration, String> {
     age.ok_or_else(|| "it must be from 10s to 10000h".to_owned())
 }
 
-fn parse_shares(text: &str) -> Result<Shares, String> {
-    let mut shares: Shares = Vec::new();
+pub fn parse_shares(text: &str) -> Result<Vec<(f64, Kind)>, String> {
+    let mut shares: Vec<(f64, Kind)> = Vec::new();
     for part in text.split(',') {
         let (name, share) = part.split_once('=').unwrap_or_default();
         let Some((_, kind)) = KINDS.into_iter().find(|&(known, _)| known == name) else {

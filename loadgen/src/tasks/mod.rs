@@ -12,6 +12,7 @@ mod rig;
 
 pub use crate::client::shard_of;
 pub(crate) use agents::SUSPENDING_MAX;
+pub(crate) use mix::parse_shares;
 pub(crate) use plan::Tenure;
 pub use plan::{Operation, Plan, Queue};
 pub(crate) use report::write;
@@ -21,7 +22,7 @@ use crate::engine::{Leftovers, Outcome, Stage, Tenants, run_drivers};
 use crate::judge::judge_load;
 use crate::progress::Reporter;
 use crate::result::RunResult;
-use crate::workload::{Pacing, Workload};
+use crate::workload::Workload;
 use jobs::{Figures, Jobs};
 use queue::Names;
 use report::Report;
@@ -107,8 +108,7 @@ fn drive<'p>(plan: &'p Plan, scene: &Scene<'_>, stage: &mut Stage<'_>) -> Result
     let worked = warmed.and_then(|()| load.run(&mut rig.client, workload.duration));
     let silence = load.silence(&mut rig.client.session);
     let seconds = began.elapsed().saturating_sub(silence).as_secs_f64().max(1e-6);
-    let is_closed = matches!(workload.pacing, Pacing::Closed { .. });
-    rig.stage.stop_clock(Some(if is_closed { silence } else { Duration::ZERO }));
+    rig.stage.stop_clock(Some(if workload.is_open_loop() { Duration::ZERO } else { silence }));
     let outcome = rig.close(worked).and_then(|()| settle(load.published));
     leftovers.has_unanswered_tasks = plan.queue == Queue::Tasks && load.shortfall().is_some();
 

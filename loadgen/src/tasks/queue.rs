@@ -33,6 +33,7 @@ pub struct Names {
     pub tenant: Option<String>,
     job_stream: String,
     result_stream: String,
+    probe_stream: String,
 }
 
 impl Names {
@@ -67,6 +68,7 @@ impl Names {
             tenant: scene.tenant().filter(|_| is_tasks).map(str::to_owned),
             job_stream,
             result_stream: format!("RESULTS_{own}"),
+            probe_stream: format!("PROBE_{own}"),
             own,
         }
     }
@@ -75,12 +77,8 @@ impl Names {
     pub fn streams(&self, plan: &Plan) -> Vec<String> {
         let jobs = plan.is_stored().then_some(&self.job_stream).filter(|_| !plan.keep);
         let results = has_result_stream(plan).then_some(&self.result_stream);
-        let probe = (plan.queue == Queue::Durable && !plan.has_results()).then(|| self.probe_stream());
-        jobs.into_iter().chain(results).cloned().chain(probe).collect()
-    }
-
-    fn probe_stream(&self) -> String {
-        format!("PROBE_{}", self.own)
+        let probe = (plan.queue == Queue::Durable && !plan.has_results()).then_some(&self.probe_stream);
+        jobs.into_iter().chain(results).chain(probe).cloned().collect()
     }
 
     /// Creates all but the stream of a durable group, which its first member creates.
@@ -113,8 +111,8 @@ impl Names {
             }
         } else {
             // A subscription cannot be tried again, so this shows that the cluster can place the group.
-            let probe = self.probe_stream();
-            create(&probe, json!({}))?;
+            let probe = &self.probe_stream;
+            create(probe, json!({}))?;
             Client::connect(&nodes[0])?.api(&format!("STREAM.DELETE.{probe}"), &Value::Null)?;
         }
         Ok(())

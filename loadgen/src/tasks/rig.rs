@@ -65,10 +65,6 @@ impl<'p> Scene<'p> {
     pub fn usage(&self) -> Option<ProcessUsage> {
         ProcessUsage::sum(&self.pids).filter(|_| !self.pids.is_empty())
     }
-
-    pub fn is_open_loop(&self) -> bool {
-        matches!(self.workload.pacing, Pacing::Open { .. })
-    }
 }
 
 impl<'p, 's> Rig<'p, 's> {

@@ -92,11 +92,9 @@ impl Login {
             let Some(info) = nats::info(&self.received) else { return };
             let (nkey, sig) = self.credentials.sign(info["nonce"].as_str().unwrap_or_default().as_bytes());
             let options = json!({
-                "verbose": false, "pedantic": false, "headers": true, "no_responders": true,
-                "name": "ringbolt-loadgen", "lang": "rust", "version": env!("CARGO_PKG_VERSION"),
                 "user": user, "pass": password, "auth_token": token, "jwt": jwt, "nkey": nkey, "sig": sig,
             });
-            self.out.extend_from_slice(format!("CONNECT {options}\r\n").as_bytes());
+            self.out.extend_from_slice(nats::connect(options).as_bytes());
         }
         self.is_done = true;
     }

@@ -61,13 +61,14 @@ fn drive(scene: &Scene<'_>, nodes: &[Endpoint], stage: &mut Stage<'_>) -> Result
     let life = if workload.kind == Kind::Churn { Life::Churning } else { Life::Lasting };
     let mut client = Client::new(Layout { nodes: nodes.to_vec(), places, life, drivers })?;
     let mut load = Messages::new(scene, &shared, parties.len());
+    let senders = parties.iter().filter(|party| matches!(party, Party::Sender(_))).count();
     for party in parties {
         match party {
             Party::Sender(number) => load.add_sender(number, &mut client.session),
             Party::Receiver(number) => load.add_receiver(number, &mut client.session),
         }
     }
-    stage.share = load.senders.count() as f64 / f64::from(workload.publishers.max(1));
+    stage.share = senders as f64 / f64::from(workload.publishers.max(1));
     load.senders.budget =
         workload.count.map_or(u64::MAX, |count| (count as f64 * stage.share).round() as u64);
     client.patience = LOGIN_PATIENCE;

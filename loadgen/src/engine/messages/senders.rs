@@ -62,10 +62,6 @@ impl<'s> Senders<'s> {
         Senders { scene, all: Vec::new(), turn: 0, budget: 0, connecting: 0, epoch_nanos: 0, random }
     }
 
-    pub fn count(&self) -> usize {
-        self.all.len()
-    }
-
     /// Makes the selected connection a sender, and returns its place and its first subject.
     pub fn add(&mut self, number: u32, session: &mut Session) -> (usize, u32) {
         let (scene, workload, mut greeting) = (self.scene, self.scene.workload, Vec::new());
@@ -210,7 +206,7 @@ impl<'s> Senders<'s> {
             Stamp { intended, lateness: now.saturating_sub(intended), sequence, publisher: sender.number };
         stamp.write(subject, payload_bytes, pattern, out);
         workload.dialect.finish(out);
-        self.count_sent(place, (subject, intended), 1, session);
+        self.count_sent(place, subject, intended, 1, session);
     }
 
     fn publish_batch(&mut self, place: usize, count: u64, session: &mut Session) {
@@ -225,17 +221,11 @@ impl<'s> Senders<'s> {
             stamp.write(subject, payload_bytes, &self.scene.pattern, out);
         }
         batch.finish(out);
-        self.count_sent(place, (subject, now), count, session);
+        self.count_sent(place, subject, now, count, session);
     }
 
     #[inline]
-    fn count_sent(
-        &mut self,
-        place: usize,
-        (subject, intended): (u32, u64),
-        count: u64,
-        session: &mut Session,
-    ) {
+    fn count_sent(&mut self, place: usize, subject: u32, intended: u64, count: u64, session: &mut Session) {
         // A churner's subject may lie beyond those of the run.
         let deliveries = count * u64::from(self.scene.receivers.get(subject as usize).copied().unwrap_or(1));
         let (now, recorder) = (session.run_time(), &mut session.meter.recorder);

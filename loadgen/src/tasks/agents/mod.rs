@@ -35,7 +35,7 @@ pub(super) fn drive(scene: &Scene<'_>, progress: &Progress, stage: &mut Stage<'_
     let (capabilities, tenants) = match plan.workload {
         // On its own servers, the mixed load lets old tasks expire.
         Operation::Mixed => (
-            mixed::capabilities(scene),
+            mixed::Script::new(&plan.mix, &own, scene.is_shared()).capabilities,
             scene.is_shared().then(|| Tenants::Numbered(own, plan.mix.tenants.max(1))),
         ),
         _ => (vec![own.clone()], scene.tenant().map(|_| Tenants::One(own))),

@@ -117,7 +117,7 @@ pub fn latency(rig: &mut Rig<'_, '_>, requests: &Requests<'_>) -> Result<Figures
     let task = start(rig, requests, 1, 1)?.remove(0);
     task.poll(requests.caller(task.connection + 1, &mut rig.client.session));
     // At a fixed rate, the schedule has the pauses.
-    let pause = if rig.scene.is_open_loop() { 0 } else { SAMPLE_PAUSE_NANOS };
+    let pause = if rig.scene.workload.is_open_loop() { 0 } else { SAMPLE_PAUSE_NANOS };
     let histograms = [new_histogram(), new_histogram()];
     let mut viewing = Viewing { task, step: Step::Idle, since: 0, due: 0, pause, histograms };
     rig.rehearse(warm_up);

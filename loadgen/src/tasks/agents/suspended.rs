@@ -71,8 +71,11 @@ fn suspend(rig: &mut Rig<'_, '_>, requests: &Requests<'_>, tasks: Range<usize>) 
     let payload = vec![b'x'; rig.scene.workload.payload.largest()];
     let mut suspender = Suspender { requests, tasks, due: HashMap::new(), receipts_owed: 0, payload };
     // A closed loop takes as long as it needs.
-    let time =
-        if rig.scene.is_open_loop() { rig.scene.workload.duration } else { Duration::from_nanos(u64::MAX) };
+    let time = if rig.scene.workload.is_open_loop() {
+        rig.scene.workload.duration
+    } else {
+        Duration::from_nanos(u64::MAX)
+    };
     rig.client.run(&mut suspender, time)?;
     match suspender.tasks.len() {
         left if left == 0 || interrupts::caught() => Ok(()),

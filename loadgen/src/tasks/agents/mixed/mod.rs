@@ -11,11 +11,11 @@ use crate::dialect::Message;
 use crate::output::PERCENTILES;
 use crate::tasks::queue::{create_queue, set_up_tasks};
 use crate::tasks::report::micros;
-use crate::tasks::rig::{Rig, Scene};
+use crate::tasks::rig::Rig;
 use crate::workload::{Pacing, Workload};
 use callers::Callers;
 use hdrhistogram::Histogram;
-use script::Script;
+pub use script::Script;
 use std::time::Duration;
 use workers::{TASKS_MAX, Workers};
 
@@ -32,10 +32,6 @@ struct Run<'r> {
     window: usize,
     /// It also waits for the confirmations that only workers get.
     is_settling: bool,
-}
-
-pub fn capabilities(scene: &Scene<'_>) -> Vec<String> {
-    Script::new(&scene.plan.mix, &scene.own, scene.is_shared()).capabilities
 }
 
 pub fn measure(

@@ -162,6 +162,7 @@ mod tests {
             capabilities: 100,
             tenants: 1000,
             input_bytes: None,
+            mix: String::new(),
             shares: vec![(0.1, Kind::Output), (0.01, Kind::Lasting)],
             max_age: Duration::ZERO,
             drift: None,
