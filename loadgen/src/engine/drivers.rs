@@ -9,7 +9,7 @@ use crate::interrupts;
 use crate::observer::Observer;
 use crate::outage::Timeline;
 use crate::progress::Reporter;
-use crate::workload::{Pacing, Workload};
+use crate::workload::Workload;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -46,10 +46,20 @@ pub(crate) fn run_drivers<T: Send>(
     let (shared, drive) = (Arc::new(Shared::new(workload.driver_cores.len())), &drive);
     let window =
         Window::of(if counts_answers { Duration::ZERO } else { workload.warm_up }, workload.duration);
-    let awaits_drivers = counts_answers && matches!(workload.pacing, Pacing::Closed { .. });
+    let awaits_drivers = counts_answers && !workload.is_open_loop();
     let (outcome, ended) = std::thread::scope(|scope| {
         let start = |number| {
-            let stage = Stage::new(number, workload, window, Arc::clone(&shared));
+            let stage = Stage {
+                number,
+                share: 1.0 / shared.drivers.len() as f64,
+                seed: 1,
+                shared: Arc::clone(&shared),
+                workload,
+                window,
+                has_begun: false,
+                has_stopped: false,
+                recorder: None,
+            };
             let thread = std::thread::Builder::new().name(format!("driver-{number}"));
             thread.spawn_scoped(scope, move || stage.play(drive)).expect("cannot start a thread")
         };
@@ -76,34 +86,16 @@ pub(crate) fn run_drivers<T: Send>(
         values.push(value);
     }
     outcome.recorder.end_at(outcome.window.stop);
-    outcome.recorder.find_outages();
     Ok((outcome, values))
 }
 
 impl<'w> Stage<'w> {
-    fn new(number: usize, workload: &'w Workload, window: Window, shared: Arc<Shared>) -> Stage<'w> {
-        let share = 1.0 / workload.driver_cores.len() as f64;
-        Stage {
-            number,
-            share,
-            seed: 1,
-            shared,
-            workload,
-            window,
-            has_begun: false,
-            has_stopped: false,
-            recorder: None,
-        }
-    }
-
     fn play<T>(
         mut self,
         drive: impl Fn(&mut Stage<'_>) -> Result<T, String>,
     ) -> Result<(Recorder, T), String> {
-        let core = self.workload.driver_cores[self.number];
-        if !core_affinity::set_for_current(core_affinity::CoreId { id: core }) {
-            return Err(format!("cannot run on core {core}: choose an available core with --driver-cores"));
-        }
+        let pinned = crate::cores::pin(self.workload.driver_cores[self.number]);
+        pinned.map_err(|error| format!("{error}: choose an available core with --driver-cores"))?;
         // By default the kernel may end a sleep 50 µs late. If it refuses this, the send delay shows it.
         let _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1));
         let value = drive(&mut self)?;
@@ -151,12 +143,8 @@ impl<'w> Stage<'w> {
     }
 
     fn meter(&self, window: Window) -> Meter {
-        Meter::new(
-            self.workload.pacing,
-            self.share,
-            self.seed.wrapping_add(7919 * self.number as u64),
-            window,
-        )
+        let seed = self.seed.wrapping_add(7919 * self.number as u64);
+        Meter::new(self.workload.pacing, self.share, seed, window)
     }
 
     /// The meter is made first, because its histograms take long enough to delay the first messages.

@@ -5,7 +5,6 @@ use crate::client::Client;
 use crate::histogram::{new_histogram, quantile};
 use crate::metrics::Metrics;
 use hdrhistogram::Histogram;
-use std::fmt;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -64,25 +63,18 @@ impl Checkpoints {
         }
     }
 
+    pub fn line(&self) -> String {
+        let [during, outside] = [&self.during, &self.outside].map(crate::output::summary);
+        format!("  during {} checkpoints: {during}; outside: {outside}\n", self.count)
+    }
+
     /// P99 during them, by P99 outside.
     pub fn ratio(&self) -> Option<f64> {
         Some(quantile(&self.during, 0.99)? as f64 / quantile(&self.outside, 0.99)? as f64)
     }
 }
 
-impl fmt::Display for Checkpoints {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [during, outside] = [&self.during, &self.outside].map(crate::output::summary);
-        write!(out, "during {} checkpoints: {during}; outside: {outside}", self.count)
-    }
-}
-
-/// The checkpoints that ringbolt has completed since it started.
-pub fn completed(admin: SocketAddr) -> Result<u64, String> {
-    Ok(read(admin)?.0)
-}
-
-fn read(admin: SocketAddr) -> Result<Reading, String> {
+pub fn read(admin: SocketAddr) -> Result<Reading, String> {
     let metrics = Metrics::read(admin)?;
     let checkpoints = metrics.sum("ringbolt_stream_checkpoints_total")?;
     Ok((checkpoints as u64, metrics.sum("ringbolt_stream_checkpointing")? > 0.0))

@@ -8,8 +8,6 @@ pub use login::Credentials;
 pub use tls::Tls;
 pub use wire::Wire;
 
-use crate::dialect::Dialect;
-use ringbolt_ring::Address;
 use std::sync::Arc;
 
 #[derive(Clone, Default, Debug)]
@@ -41,21 +39,6 @@ impl Transport {
         }
     }
 
-    /// What a new connection needs; nothing, if the dialect goes to the socket as it is.
-    pub fn wire(&self, dialect: Dialect) -> Option<Box<Wire>> {
-        let host = self.websocket.then_some(self.host.as_str());
-        let login = self.credentials.clone().map(|credentials| login::Login::new(dialect, credentials));
-        (!self.is_plain() || login.is_some())
-            .then(|| Box::new(Wire::new(dialect, self.tls.clone(), host, login)))
-    }
-
-    /// Writes the first bytes of a connection, unless its wire sends them with the credentials.
-    pub fn greet(&self, dialect: Dialect, out: &mut Vec<u8>) {
-        if self.credentials.is_none() {
-            dialect.greet(out);
-        }
-    }
-
     /// The likely causes if a server closes a connection before it has sent anything.
     pub fn closed_unanswered(&self) -> String {
         let tls = match &self.tls {
@@ -67,10 +50,6 @@ impl Transport {
              limits, from which trusted_addresses exempts a host"
         )
     }
-}
-
-pub fn cannot_connect(address: &Address, error: &std::io::Error) -> String {
-    format!("cannot connect to {address} ({error}): is the server running there?")
 }
 
 /// A server's text, without the control characters that a terminal would act on.

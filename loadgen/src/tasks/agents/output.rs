@@ -3,7 +3,8 @@
 use super::requests::{Figures, JOBS, Requests, accept, header, receive, task_of};
 use crate::client::{Client, Load, Session, unexpected};
 use crate::dialect::Message;
-use crate::histogram::{new_histogram, quantile};
+use crate::histogram::new_histogram;
+use crate::tasks::report::micros;
 use crate::tasks::rig::{Rig, Scene};
 use crate::workload::Workload;
 use hdrhistogram::Histogram;
@@ -72,12 +73,8 @@ pub fn plain_stream(scene: &Scene<'_>) -> String {
     format!("PLAIN_{}", scene.own)
 }
 
-pub fn throughput(
-    rig: &mut Rig<'_, '_>,
-    requests: &Requests<'_>,
-    all_tasks: usize,
-    gather: usize,
-) -> Result<Figures, String> {
+pub fn throughput(rig: &mut Rig<'_, '_>, requests: &Requests<'_>) -> Result<Figures, String> {
+    let (all_tasks, gather) = (rig.scene.plan.tasks(), usize::from(rig.scene.plan.gather));
     let Workload { warm_up, duration, .. } = rig.scene.workload;
     let count = rig.scene.workload.share_of(all_tasks as u64, rig.scene.driver) as usize;
     let (mut tasks, mut figures) = (start(rig, requests, count, gather)?, Figures::new());
@@ -120,7 +117,7 @@ pub fn latency(rig: &mut Rig<'_, '_>, requests: &Requests<'_>) -> Result<Figures
     let task = start(rig, requests, 1, 1)?.remove(0);
     task.poll(requests.caller(task.connection + 1, &mut rig.client.session));
     // At a fixed rate, the schedule has the pauses.
-    let pause = if rig.scene.is_open_loop() { 0 } else { SAMPLE_PAUSE_NANOS };
+    let pause = if rig.scene.workload.is_open_loop() { 0 } else { SAMPLE_PAUSE_NANOS };
     let histograms = [new_histogram(), new_histogram()];
     let mut viewing = Viewing { task, step: Step::Idle, since: 0, due: 0, pause, histograms };
     rig.rehearse(warm_up);
@@ -131,8 +128,7 @@ pub fn latency(rig: &mut Rig<'_, '_>, requests: &Requests<'_>) -> Result<Figures
     let mut figures = vec![("samples".to_owned(), viewing.histograms[0].len() as f64)];
     for (label, share) in [("p50", 0.5), ("p99", 0.99)] {
         for (name, histogram) in ["write_to_viewer", "publish_to_ack"].into_iter().zip(&viewing.histograms) {
-            let nanos = quantile(histogram, share);
-            figures.extend(nanos.map(|nanos| (format!("{name}_{label}_micros"), nanos as f64 / 1e3)));
+            figures.extend(micros(histogram, share).map(|time| (format!("{name}_{label}_micros"), time)));
         }
     }
     Ok(figures)

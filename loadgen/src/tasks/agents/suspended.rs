@@ -1,6 +1,6 @@
 //! The memory and the CPU time of a server whose tasks wait for a signal.
 
-use super::requests::{Figures, JOBS, Requests, accept, header, receive, task_of};
+use super::requests::{Figures, JOBS, Requests, accept, header, receive, task_id, task_of};
 use crate::client::{Client, Load, Session, unexpected};
 use crate::dialect::Message;
 use crate::interrupts;
@@ -27,12 +27,8 @@ struct Suspender<'s> {
 }
 
 /// The first half of the tasks is the warm-up.
-pub fn measure(
-    rig: &mut Rig<'_, '_>,
-    requests: &Requests<'_>,
-    tasks: usize,
-    idle: Duration,
-) -> Result<Figures, String> {
+pub fn measure(rig: &mut Rig<'_, '_>, requests: &Requests<'_>) -> Result<Figures, String> {
+    let (tasks, idle) = (rig.scene.plan.tasks(), rig.scene.plan.idle);
     requests.join(&mut rig.client, WINDOW)?;
     let (empty, empty_cpu) = (resident_bytes(rig)?, idle_cpu_percent(rig, idle)?);
     rig.rehearse(rig.scene.workload.duration);
@@ -75,8 +71,11 @@ fn suspend(rig: &mut Rig<'_, '_>, requests: &Requests<'_>, tasks: Range<usize>) 
     let payload = vec![b'x'; rig.scene.workload.payload.largest()];
     let mut suspender = Suspender { requests, tasks, due: HashMap::new(), receipts_owed: 0, payload };
     // A closed loop takes as long as it needs.
-    let time =
-        if rig.scene.is_open_loop() { rig.scene.workload.duration } else { Duration::from_nanos(u64::MAX) };
+    let time = if rig.scene.workload.is_open_loop() {
+        rig.scene.workload.duration
+    } else {
+        Duration::from_nanos(u64::MAX)
+    };
     rig.client.run(&mut suspender, time)?;
     match suspender.tasks.len() {
         left if left == 0 || interrupts::caught() => Ok(()),
@@ -140,7 +139,7 @@ fn wake_some(client: &mut Client, requests: &Requests<'_>, tasks: usize) -> Resu
     let count = chosen.len();
     for task in chosen {
         let session = requests.caller(task, &mut client.session);
-        requests.ask(Verb::Signal, task, &[(ID, &requests.id_of(task))], b"", session);
+        requests.ask(Verb::Signal, task, &[(ID, &task_id(&requests.scene.own, task))], b"", session);
     }
     receive(client, count, |message, _| Ok(message.subscription == JOBS && header(message, STEP)? == "2"))?;
     Ok(count)
