@@ -3,7 +3,7 @@
 use super::messages::{Incoming, Message, Outgoing, Parsed, number_of};
 use ringbolt_protocol::mqtt::decode::{Frame, frame};
 use ringbolt_protocol::mqtt::encode::packet;
-use ringbolt_protocol::mqtt::put_varint;
+use ringbolt_protocol::varint;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -64,7 +64,8 @@ pub(super) fn subscribe(pattern: &str, qos: u8, out: &mut Vec<u8>) {
 #[inline]
 pub(super) fn publish_head(message: &Outgoing<'_>, has_qos_1: bool, out: &mut Vec<u8>) {
     out.push(if has_qos_1 { PUBLISH | QOS_1 } else { PUBLISH });
-    put_varint(2 + 2 * usize::from(has_qos_1) + message.subject.len() + message.payload_bytes, out);
+    let body_bytes = 2 + 2 * usize::from(has_qos_1) + message.subject.len() + message.payload_bytes;
+    varint::encode(body_bytes as u32, out);
     out.extend_from_slice(&(message.subject.len() as u16).to_be_bytes());
     out.extend(message.subject.bytes().map(|byte| if byte == b'.' { b'/' } else { byte }));
     if has_qos_1 {

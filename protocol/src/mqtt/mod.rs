@@ -14,8 +14,6 @@ pub mod sparkplug;
 pub mod topic;
 mod wire;
 
-pub use wire::put_varint;
-
 use serde::{Deserialize, Serialize};
 
 const VARINT_MAX: usize = (1 << 28) - 1;
