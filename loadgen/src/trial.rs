@@ -120,14 +120,12 @@ impl Trial {
         *builds::first_greeting() = None;
         let (address, pid) = (servers.address(), servers.pid());
         let workload = &Workload { prefix: engine::own_prefix(&self.workload), ..self.workload.clone() };
-        let (is_shared, mut strangers) = (self.server.address.is_some(), None);
+        let is_shared = self.server.address.is_some();
+        let strangers = if is_shared { engine::find_strangers(workload, address)? } else { None };
         let tenure = if is_shared { Tenure::Shared } else { own };
         let sharing = cores::sharing(&self.pids(pid), &workload.driver_cores);
         let mut run = match &self.job {
-            Job::Messages => {
-                strangers = if is_shared { engine::find_strangers(workload, address)? } else { None };
-                judge(workload, address, &engine::run(workload, address, pid, reporter)?)
-            }
+            Job::Messages => judge(workload, address, &engine::run(workload, address, pid, reporter)?),
             Job::Streams(plan) => streams::measure(plan, workload, is_shared, address, pid, reporter)?,
             Job::Tasks(plan) => tasks::measure(plan, workload, tenure, address, pid, reporter)?,
         };

@@ -91,10 +91,12 @@ impl StreamsArgs {
         };
         let job = Job::Streams(self.plan.clone());
         let mut trial = self.shared.trial(job, own, Protocol::NATS, &store.process, store.server()?)?;
+        // Drivers would end their passes at different times, and the idle ones would lower the rate.
+        let has_passes = matches!(self.plan.workload, StreamConsume | Replay) && !self.shared.is_open_loop();
+        if trial.workload.driver_cores.len() > 1 && (self.plan.checkpoints || has_passes) {
+            return Err("--driver-cores must be one core with --checkpoints, or to read in passes".to_owned());
+        }
         if self.plan.checkpoints {
-            if trial.workload.driver_cores.len() > 1 {
-                return Err("--driver-cores must be one core with --checkpoints".to_owned());
-            }
             trial.server.program.prefer("--admin", "127.0.0.1:0");
         }
         Ok(trial)

@@ -20,7 +20,8 @@ const MIXED_RATE: f64 = 200.0;
 /// The chart of a closed loop of `suspended` has room for so long.
 const SUSPENDING_TIME: Duration = Duration::from_secs(200);
 /// A run deletes its tenants from a running server one at a time.
-const SHARED_TENANTS_MAX: u32 = 10_000;
+const SHARED_TENANTS_MAX: usize = 10_000;
+const TOO_MANY_TENANTS: &str = "must not exceed 10000 with --address, summed over --driver-cores";
 /// The slots of one worker.
 const WRITERS_MAX: u32 = 4096;
 const WRITE_BYTES_MAX: usize = 64 << 10;
@@ -145,6 +146,7 @@ impl TasksArgs {
         let elsewhere = self.given.first("address").or(self.given.first(CONNECTION));
         let local =
             format!("needs the run's own plain servers, and so excludes --{}", elsewhere.unwrap_or(""));
+        let tenants = plan.mix.tenants as usize * self.store.process.cores()?.1.len();
         self.given.refuse(&[
             ("capabilities tenants mix max-age drift", workload != Mixed, "requires the workload mixed"),
             ("drift max-age", elsewhere.is_some(), &local),
@@ -196,11 +198,7 @@ impl TasksArgs {
             ("directory", !plan.is_stored(), "requires --queue durable or pull"),
             ("replicas", !is_shared && plan.nodes < replicas.into(), "must not exceed the number of --nodes"),
             ("server-pid", !is_shared, "requires --address"),
-            (
-                "tenants",
-                is_shared && plan.mix.tenants > SHARED_TENANTS_MAX,
-                "must not exceed 10000 with --address",
-            ),
+            ("tenants", is_shared && tenants > SHARED_TENANTS_MAX, TOO_MANY_TENANTS),
         ])
     }
 

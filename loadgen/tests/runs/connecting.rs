@@ -124,6 +124,17 @@ fn a_wrong_password_is_tried_once() {
 }
 
 #[test]
+fn a_wrong_password_is_tried_once_by_all_drivers_of_streams_and_tasks() {
+    let (server, secrets) = secured();
+    let (login, cores) =
+        (format!("--address {} {}", server.nats, secrets.login("bench")), ["0"; 12].join(","));
+    for command in ["streams stream-publish", "tasks calls"] {
+        fails(&format!("{command} --driver-cores {cores} {login}-not"), "Authorization Violation");
+    }
+    passes(&format!("--dialect nats {login} --rate 500"));
+}
+
+#[test]
 fn the_rights_of_the_manual_suffice() {
     let (server, secrets) = secured();
     for dialect in dialects(&server) {

@@ -436,7 +436,15 @@ fn streams_and_tasks_share_their_load_among_the_cores() {
     let (run, finished) = saved(&format!("tasks calls --workers 0s --tasks 301 --window 9 -d 1h {cores}"));
     assert!(run.verdict.pass && finished.stdout.contains("all 301 results"), "{}", finished.stdout);
     assert_nothing_is_left(&server);
-    for kind in ["tasks viewing", "tasks calls --window 1", "streams kv-put --checkpoints", "streams-scale"] {
+    for kind in [
+        "tasks viewing",
+        "tasks calls --window 1",
+        "streams kv-put --checkpoints",
+        "streams-scale",
+        "streams replay",
+        "streams stream-consume",
+        "tasks mixed --tenants 6000 --address 127.0.0.1:1",
+    ] {
         let Finished { code, stderr, .. } = loadgen(&words(&format!("{kind} --driver-cores 0,0")));
         assert!(code == Some(2) && stderr.contains("--driver-cores"), "{kind}: {stderr}");
     }
