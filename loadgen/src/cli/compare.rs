@@ -5,6 +5,7 @@ use crate::compare::{self, Gate, Side, compare};
 use crate::output::write_json;
 use crate::words::say;
 use ringbolt_protocol::text;
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -90,7 +91,7 @@ fn load(argument: &str, options: &Options, units_read: &mut Vec<Unit>) -> Result
     // The name of an existing file may contain the separators.
     let is_path = Path::new(argument).exists();
     let (label, files) = argument.split_once('=').filter(|_| !is_path).unwrap_or(("", argument));
-    let mut rounds = Vec::new();
+    let (mut rounds, mut seen) = (Vec::new(), BTreeSet::new());
     for file in files.split(|letter| letter == ',' && !is_path) {
         if file.is_empty() {
             return Err(format!("'{argument}' has an empty file name: write FILE or LABEL=FILE,FILE"));
@@ -98,6 +99,9 @@ fn load(argument: &str, options: &Options, units_read: &mut Vec<Unit>) -> Result
         let path = if Path::new(file).is_dir() { Path::new(file).join("run.json") } else { file.into() };
         let name = path.display().to_string();
         let opened = File::open(&path).map_err(|error| format!("{name}: {error}"))?;
+        if !seen.insert(path.canonicalize().unwrap_or(path)) {
+            return Err(format!("{name} is listed twice, which would make the runs seem to agree"));
+        }
         let (round, unit) = input::read(&name, opened, options)?;
         rounds.push(round);
         units_read.push(unit);

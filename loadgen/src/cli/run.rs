@@ -62,7 +62,7 @@ pub struct RunArgs {
     pub closed: bool,
     /// Messages in flight per publisher with --closed
     #[arg(long, value_name = "N", default_value_t = 1, requires = "closed", help_heading = "Pacing")]
-    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..), conflicts_with_all = ["rate", "ramp"])]
     pub window: u32,
 }
 

@@ -119,6 +119,8 @@ impl StreamsArgs {
             ("subjects", subjects > 1 && workload != StreamPublish, "requires stream-publish"),
             ("message-ids crash-after", workload != StreamPublish, "requires stream-publish"),
             ("consumer", workload != StreamConsume, "requires stream-consume"),
+            ("keys", self.plan.bucket_keys().is_none(), "requires kv-put, kv-get or kv-watch"),
+            ("messages", !matches!(workload, StreamConsume | Replay), "requires stream-consume or replay"),
             ("get", workload != KvGet, "requires kv-get"),
             ("checkpoints", !writes, "requires stream-publish or kv-put"),
             ("streams", streams > 1 && !writes, "requires stream-publish or kv-put"),

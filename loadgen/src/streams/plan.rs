@@ -55,7 +55,7 @@ pub struct Plan {
 
 impl Plan {
     /// Of a bucket; none in a plain stream.
-    pub(super) fn bucket_keys(&self) -> Option<u64> {
+    pub(crate) fn bucket_keys(&self) -> Option<u64> {
         matches!(self.workload, Operation::KvPut | Operation::KvGet | Operation::KvWatch).then_some(self.keys)
     }
 

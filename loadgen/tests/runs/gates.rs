@@ -177,7 +177,10 @@ fn paused_generator_gives_no_verdict_on_the_server() {
             assert!(!text.contains("worse") && !text.contains("better"), "{text}");
         }
     }
-    let text = runs.compare("calm,calm paused,paused --gate p99").stdout;
+    for name in ["calm", "paused"] {
+        runs.write(&format!("{name}.json"), runs.read(&format!("{name}/run.json")));
+    }
+    let text = runs.compare("calm,calm.json paused,paused.json --gate p99").stdout;
     assert!(text.contains("gate: p99 is inconclusive: the generator"), "{text}");
     let text = runs.compare("calm slower").stdout;
     assert!(text.starts_with("\nMedian latency is worse") && text.contains("the generator"), "{text}");
@@ -190,9 +193,9 @@ fn late_generator_does_not_excuse_a_stalled_server() {
     set.record(0, 2_000_000, 2_100_000, 2500);
     set.record(0, 2_000_000, 300_000_000, 500);
     let runs = Runs::empty();
-    runs.add("calm", &steady(100));
-    runs.add("stalled", &with_latencies(&set));
-    let finished = runs.compare("calm,calm stalled,stalled --gate p99");
+    let (calm, stalled) =
+        (runs.side("calm", 2, &steady(100)), runs.side("stalled", 2, &with_latencies(&set)));
+    let finished = runs.compare(&format!("{calm} {stalled} --gate p99"));
     assert!(finished.code == Some(1) && finished.stdout.starts_with("\np99 latency is worse"));
     assert!(finished.stdout.contains("the generator's own delay has moved p90"), "{}", finished.stdout);
 }

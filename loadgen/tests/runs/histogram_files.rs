@@ -51,6 +51,13 @@ impl Runs {
         write_all(&self.0.path().join(name), run).expect("the run is written");
     }
 
+    /// Adds equal runs, and returns their names as one side.
+    pub fn side(&self, name: &str, count: usize, run: &RunResult) -> String {
+        let names = Vec::from_iter((1..=count).map(|number| format!("{name}{number}")));
+        names.iter().for_each(|name| self.add(name, run));
+        names.join(",")
+    }
+
     pub fn read(&self, name: &str) -> String {
         std::fs::read_to_string(self.0.path().join(name)).expect(name)
     }
@@ -134,7 +141,8 @@ fn files_of_a_released_version_agree_with_each_other() {
 #[test]
 fn gate_and_page_work_with_rounds_of_histogram_files() {
     let runs = Runs::new();
-    let [fast, slow] = ["fast=a/run.hlog,a/run.hgrm,a", "<slow>=b/run.hgrm,b/run.hgrm,b/run.hlog"];
+    let [fast, slow] = ["fast=a/run.hlog,a/run.hgrm,a", "<slow>=b/run.hgrm,b,b/run.hlog"];
+    runs.assert_refused("a,./a/run.json b,b/run.hlog --gate p50", "run.json is listed twice");
     assert_eq!(runs.compare(&format!("{fast} {slow} --gate max")).code, Some(1));
     assert_eq!(runs.compare(&format!("{fast} {slow} --gate p99 --fail-over 150")).code, Some(0));
     assert_eq!(runs.compare(&format!("{slow} {fast} --gate p99 --html page.html")).code, Some(0));
@@ -222,18 +230,17 @@ fn change_too_small_to_matter_is_no_finding() {
     let runs = Runs::new();
     let mut run = run_of(100, 1000);
     run.workload.rate_asked = None;
-    for (name, rate) in [("a", 50_000.3), ("b", 49_999.9), ("c", 49_500.0)] {
+    let [a, b, c] = [("a", 50_000.3), ("b", 49_999.9), ("c", 49_500.0)].map(|(name, rate)| {
         run.rates.delivered_per_second = rate;
-        runs.add(name, &run);
-    }
-    for (sides, finding) in
-        [("a,a,a b,b,b", "not_seen"), ("b,b,b a,a,a", "not_seen"), ("a,a,a c,c,c", "worse")]
-    {
-        let (table, rows) = runs.rows(sides);
+        runs.side(name, 3, &run)
+    });
+    for (before, after, finding) in [(&a, &b, "not_seen"), (&b, &a, "not_seen"), (&a, &c, "worse")] {
+        let sides = format!("{before} {after}");
+        let (table, rows) = runs.rows(&sides);
         assert!(rows.iter().any(|row| row["metric"] == "rate" && row["finding"] == finding), "{table}");
         assert_eq!(runs.compare(&format!("{sides} --gate rate")).code, Some((finding == "worse").into()));
     }
-    assert_eq!(runs.compare("a,a,a b,b,b --gate rate --fail-over 0.0001").code, Some(3));
+    assert_eq!(runs.compare(&format!("{a} {b} --gate rate --fail-over 0.0001")).code, Some(3));
 }
 
 #[test]

@@ -451,6 +451,18 @@ fn streams_and_tasks_share_their_load_among_the_cores() {
 }
 
 #[test]
+fn options_without_an_effect_are_refused() {
+    for (line, option) in [
+        ("--rate 100 -d 1s --window 3", "--window"),
+        ("streams stream-publish -d 1s --keys 5", "--keys"),
+        ("streams stream-publish -d 1s --messages 5", "--messages"),
+    ] {
+        let Finished { code, stderr, .. } = loadgen(&words(line));
+        assert!(code == Some(2) && stderr.contains(option), "{line}: {stderr}");
+    }
+}
+
+#[test]
 fn a_pull_consumer_gets_the_messages_that_are_stored_after_the_schedule() {
     let server = Server::start(&[]);
     let address = proxy(&server, |number| {

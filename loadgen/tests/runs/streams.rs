@@ -25,12 +25,12 @@ fn every_write_is_acknowledged_and_every_value_is_the_last() {
         "stream-publish --window 20 --subjects 7 --message-ids",
         "batch-atomic --window 20 --batch 10",
         "batch-fast --window 20 --batch 10",
-        "kv-watch --window 8",
-        "kv-get --window 8",
-        "kv-get --get batch --batch 7",
-        "kv-get --get multi-last",
+        "kv-watch --keys 20 --window 8",
+        "kv-get --keys 20 --window 8",
+        "kv-get --keys 20 --get batch --batch 7",
+        "kv-get --keys 20 --get multi-last",
     ] {
-        let said = passes(&format!("streams {workload} --keys 20 --warm-up 0s -d 30ms"));
+        let said = passes(&format!("streams {workload} --warm-up 0s -d 30ms"));
         assert!(!said.contains(" 0 of 0 "), "{said}");
     }
 }
