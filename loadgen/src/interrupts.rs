@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 /// Exit status of a program that was interrupted, as shells have it.
 pub const EXIT_INTERRUPTED: u8 = 130;
+pub(crate) const LOOK_FOR_SIGNALS: Duration = Duration::from_millis(100);
 const SIGNALS: [i32; 3] = [SIGINT, SIGTERM, SIGHUP];
 /// Signals this close are one: timeout(1) sends its signal to the program and to its process group.
 const ONE_SIGNAL: Duration = Duration::from_millis(200);

@@ -7,7 +7,7 @@ mod shm;
 mod streams;
 
 use crate::dialect::raw::{HELLO_BYTES, Hello, IN_FORCE};
-use crate::interrupts;
+use crate::interrupts::{self, LOOK_FOR_SIGNALS};
 use crate::parse::parse_cores;
 use ringbolt_ring::{
     AcceptOutcome, BufferRingConfig, Chunk, Completion, ReceiveOutcome, ReceivedBuffer, Ring, RingConfig,
@@ -20,12 +20,10 @@ use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
 const BACKLOG: i32 = 4096;
 /// Of one send; more wait for the next.
 const CHUNKS_A_SEND: usize = 256;
-const LOOK_FOR_SIGNALS: Duration = Duration::from_millis(100);
 
 #[derive(clap::Args, Debug)]
 pub struct Plan {

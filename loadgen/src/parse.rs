@@ -1,27 +1,7 @@
 //! Values of flags, from text.
 
-use crate::workload::{LANES, Ramp, WorkTime};
-use ringbolt_protocol::command::Priority;
-use ringbolt_ring::Address;
+use ringbolt_ring::{Address, Backend};
 use std::time::Duration;
-
-pub fn parse_lane(text: &str) -> Result<Priority, String> {
-    let lane = LANES.iter().find(|(name, _)| *name == text.trim());
-    lane.map(|&(_, priority)| priority)
-        .ok_or_else(|| format!("'{text}' is not a lane: write critical, high, normal, low or background"))
-}
-
-/// `8ms`, or `4ms..12ms`.
-pub fn parse_work(text: &str) -> Result<WorkTime, String> {
-    let (least, most) = match text.split_once("..") {
-        Some((least, most)) => (parse_time(least)?, parse_time(most)?),
-        None => (parse_time(text)?, parse_time(text)?),
-    };
-    let order = least <= most;
-    order
-        .then_some(WorkTime { least, most })
-        .ok_or_else(|| format!("'{text}': the shorter time must come first"))
-}
 
 /// A part of something, from 0 to 1.
 pub fn parse_share(text: &str) -> Result<f64, String> {
@@ -80,13 +60,6 @@ pub fn parse_pace(text: &str) -> Result<f64, String> {
     if rate > 0.0 { Ok(rate) } else { Err("the rate must be greater than zero".to_owned()) }
 }
 
-pub fn parse_ramp(text: &str) -> Result<Ramp, String> {
-    let wrong = || format!("'{text}' is not a ramp: write FROM..TO:TIME, like 0..100k:30s");
-    let (rates, over) = text.split_once(':').ok_or_else(wrong)?;
-    let (start, end) = rates.split_once("..").ok_or_else(wrong)?;
-    Ok(Ramp { start: parse_rate(start)?, end: parse_rate(end)?, over: parse_time(over)? })
-}
-
 pub fn parse_time(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text)
         .map_err(|_| format!("'{text}' is not a time: write 250us, 500ms, 10s, 2m or 1h"))
@@ -100,6 +73,11 @@ pub(crate) fn parse_address(text: &str) -> Result<Address, String> {
     }
 }
 
+/// The value of `--io` that gives another process the backend which was chosen for this one.
+pub(crate) fn io_choice() -> &'static str {
+    Backend::CHOICES.into_iter().find(|(_, io)| *io == Backend::forced()).map_or("auto", |(name, _)| name)
+}
+
 /// The name of a value on the command line.
 pub(crate) fn name_of(value: impl clap::ValueEnum) -> String {
     value.to_possible_value().expect("the value is not hidden").get_name().to_owned()
@@ -110,17 +88,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_ramps_and_times_are_read() {
+    fn rates_and_times_are_read() {
         assert_eq!(parse_rate("50k"), Ok(50_000.0));
         assert_eq!(parse_rate("2.5M"), Ok(2_500_000.0));
         assert_eq!(parse_time("250us"), Ok(Duration::from_micros(250)));
         assert_eq!(parse_time("1.5h"), Ok(Duration::from_secs(5400)));
-        assert_eq!(parse_ramp("0..1k:1h").map(|ramp| ramp.over), Ok(Duration::from_secs(3600)));
-        let ramp = parse_ramp("0..100k:30s").expect("valid");
-        assert_eq!((ramp.start, ramp.end, ramp.over), (0.0, 100_000.0, Duration::from_secs(30)));
-        let work = WorkTime { least: Duration::from_millis(4), most: Duration::from_millis(12) };
-        assert_eq!(parse_work("4ms..12ms"), Ok(work));
-        assert!(parse_work("12ms..4ms").is_err() && parse_share("1.1").is_err());
-        assert!(parse_time("10").is_err() && parse_rate("fast").is_err() && parse_ramp("1..2").is_err());
+        assert!(parse_time("10").is_err() && parse_rate("fast").is_err() && parse_share("1.1").is_err());
     }
 }

@@ -3,7 +3,7 @@
 use crate::balance::Balance;
 use crate::builds::Builds;
 use crate::dialect::Dialect;
-use crate::files::read_file;
+use crate::files::{read_file, write_json};
 use crate::histogram::{LatencySet, quantile};
 use crate::observer::ServerFacts;
 use crate::outage::Outage;
@@ -289,7 +289,7 @@ impl RunResult {
     }
 
     pub fn save(&self, path: &Path) -> io::Result<()> {
-        crate::output::write_json(path, self)
+        write_json(path, self)
     }
 
     pub fn load(path: &Path) -> io::Result<RunResult> {

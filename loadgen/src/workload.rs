@@ -1,7 +1,7 @@
 //! What is run: subjects, sizes and pacing, and which connection has which subjects.
 
 use crate::dialect::Dialect;
-use crate::parse::{parse_lane, parse_share, parse_time, parse_work};
+use crate::parse::{parse_rate, parse_share, parse_time};
 use crate::transport::Transport;
 use clap::Parser;
 use ringbolt_protocol::command::Priority;
@@ -385,6 +385,31 @@ fn dealt(index: u32, count: u32, subjects: u32) -> Vec<u32> {
     }
 }
 
+fn parse_lane(text: &str) -> Result<Priority, String> {
+    let lane = LANES.iter().find(|(name, _)| *name == text.trim());
+    lane.map(|&(_, priority)| priority)
+        .ok_or_else(|| format!("'{text}' is not a lane: write critical, high, normal, low or background"))
+}
+
+/// `8ms`, or `4ms..12ms`.
+fn parse_work(text: &str) -> Result<WorkTime, String> {
+    let (least, most) = match text.split_once("..") {
+        Some((least, most)) => (parse_time(least)?, parse_time(most)?),
+        None => (parse_time(text)?, parse_time(text)?),
+    };
+    let order = least <= most;
+    order
+        .then_some(WorkTime { least, most })
+        .ok_or_else(|| format!("'{text}': the shorter time must come first"))
+}
+
+pub fn parse_ramp(text: &str) -> Result<Ramp, String> {
+    let wrong = || format!("'{text}' is not a ramp: write FROM..TO:TIME, like 0..100k:30s");
+    let (rates, over) = text.split_once(':').ok_or_else(wrong)?;
+    let (start, end) = rates.split_once("..").ok_or_else(wrong)?;
+    Ok(Ramp { start: parse_rate(start)?, end: parse_rate(end)?, over: parse_time(over)? })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -434,5 +459,16 @@ mod tests {
     fn a_ramp_rises_and_stays() {
         let ramp = Ramp { start: 0.0, end: 100.0, over: Duration::from_secs(10) };
         assert_eq!((ramp.at(0.0), ramp.at(5.0), ramp.at(20.0)), (0.0, 50.0, 100.0));
+    }
+
+    #[test]
+    fn ramps_and_times_of_work_are_read() {
+        assert_eq!(parse_ramp("0..1k:1h").map(|ramp| ramp.over), Ok(Duration::from_secs(3600)));
+        let ramp = parse_ramp("0..100k:30s").expect("valid");
+        assert_eq!((ramp.start, ramp.end, ramp.over), (0.0, 100_000.0, Duration::from_secs(30)));
+        let work = WorkTime { least: Duration::from_millis(4), most: Duration::from_millis(12) };
+        assert_eq!(parse_work("4ms..12ms"), Ok(work));
+        assert!(parse_work("12ms..4ms").is_err());
+        assert!(parse_ramp("1..2").is_err());
     }
 }

@@ -1,9 +1,9 @@
 //! Starts the workers of a fleet, releases them together and collects their results.
 
 use super::worker::{GO, Job, READY};
-use crate::host::io_choice;
 use crate::interrupts;
 use crate::launcher::Reached;
+use crate::parse::io_choice;
 use crate::progress::Reporter;
 use crate::result::RunResult;
 use crate::trial::Trial;

@@ -6,8 +6,9 @@
 
 use super::channel::{Channel, SILENCE_MAX};
 use super::order::{GREETING, Order, Place, VERSION};
-use super::{io_choice, route_source};
+use super::route_source;
 use crate::interrupts;
+use crate::parse::io_choice;
 use crate::words::tell;
 use serde::de::DeserializeOwned;
 use std::fs::File;

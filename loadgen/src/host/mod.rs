@@ -19,10 +19,3 @@ pub(crate) use listeners::{listeners, route_source};
 pub(crate) use order::Order;
 pub(crate) use processes::{Process, serving_threads, shard_cpu_seconds};
 pub use usage::{Activity, ProcessUsage};
-
-use ringbolt_ring::Backend;
-
-/// The value of `--io` that gives another process the backend which was chosen for this one.
-pub(crate) fn io_choice() -> &'static str {
-    Backend::CHOICES.into_iter().find(|(_, io)| *io == Backend::forced()).map_or("auto", |(name, _)| name)
-}

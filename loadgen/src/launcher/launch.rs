@@ -2,8 +2,7 @@
 
 use super::program::{Program, find_ringbolt};
 use crate::dialect::Dialect;
-use crate::host::io_choice;
-use crate::parse::parse_cores;
+use crate::parse::{io_choice, parse_cores};
 use crate::production;
 use crate::transport::Transport;
 use ringbolt_ring::{Address, Backend};

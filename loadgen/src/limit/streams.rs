@@ -3,8 +3,7 @@
 //! It serves one `streams stream-publish` at a time. It keeps no index and no second copy, so no server can
 //! use less CPU per message. It does not read while it syncs, so its rate is no bound.
 
-use super::LOOK_FOR_SIGNALS;
-use crate::interrupts;
+use crate::interrupts::{self, LOOK_FOR_SIGNALS};
 use crate::words::tell;
 use ringbolt_protocol::command::{Publish, SubjectRef};
 use ringbolt_protocol::decimal;

@@ -15,7 +15,3 @@ pub fn write_all(directory: &Path, run: &RunResult) -> io::Result<()> {
     std::fs::write(directory.join("run.hgrm"), table)?;
     std::fs::write(directory.join("report.html"), run::page(run)?)
 }
-
-pub(crate) fn write_json(path: &Path, value: &impl serde::Serialize) -> io::Result<()> {
-    std::fs::write(path, serde_json::to_string_pretty(value)? + "\n")
-}

@@ -12,9 +12,9 @@ mod report;
 mod run;
 pub(crate) mod timeline;
 
+pub(crate) use crate::files::write_json;
 pub(crate) use destination::{Destination, PERCENTILES};
 pub use files::write_all;
-pub(crate) use files::write_json;
 pub use phrases::{grouped, summary, time, workload};
 pub(crate) use phrases::{item, percentile};
 pub(crate) use report::{Report, bar};

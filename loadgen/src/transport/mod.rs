@@ -1,56 +1,14 @@
 //! What carries a dialect: a socket, TLS, WebSocket, WebSocket in TLS, or shared memory.
 
+mod layers;
 mod login;
 mod tls;
 mod wire;
 
+pub use layers::Transport;
 pub use login::Credentials;
 pub use tls::Tls;
 pub use wire::Wire;
-
-use std::sync::Arc;
-
-#[derive(Clone, Default, Debug)]
-pub struct Transport {
-    pub tls: Option<Tls>,
-    pub websocket: bool,
-    /// Negotiate shared memory on the Unix socket.
-    pub shm: bool,
-    /// What the server is called, with its port.
-    pub host: String,
-    pub credentials: Option<Arc<Credentials>>,
-    /// `--production`: the server has the accounts of `workloads/production.conf`.
-    pub production: bool,
-}
-
-impl Transport {
-    pub fn is_plain(&self) -> bool {
-        self.tls.is_none() && !self.websocket
-    }
-
-    /// What stands before an address in reports.
-    pub fn scheme(&self) -> &'static str {
-        match (self.websocket, self.tls.is_some()) {
-            (false, false) if self.shm => "shm+",
-            (false, false) => "",
-            (false, true) => "tls://",
-            (true, false) => "ws://",
-            (true, true) => "wss://",
-        }
-    }
-
-    /// The likely causes if a server closes a connection before it has sent anything.
-    pub fn closed_unanswered(&self) -> String {
-        let tls = match &self.tls {
-            None => "it may require TLS (--tls, --ca or --tls-first)",
-            Some(_) => "it may not offer TLS on this port",
-        };
-        format!(
-            "closed by the server without an answer: {tls}, or this host may exceed one of its address_* \
-             limits, from which trusted_addresses exempts a host"
-        )
-    }
-}
 
 /// A server's text, without the control characters that a terminal would act on.
 pub fn printable(text: &str) -> String {

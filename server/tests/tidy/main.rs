@@ -100,14 +100,28 @@ const CONFINED: &[(&[&str], &[&str])] = &[
     (&["server/src/io/transport/tls/"], &["rustls", "webpki", "x509_parser"]),
 ];
 
-/// Where flags are read; below they are plain values. A dialect is named in flags and in variants alike.
+/// Where flags are read; below they are plain values. In the load generator, the description of a run is the
+/// struct that its flags fill, because a copy would repeat every field.
 const FLAGS: &[&str] = &[
     "protocol/cli/",
     "protocol/commands/",
     "protocol/mcp/",
     "server/src/cli/",
     "loadgen/src/cli/",
+    "loadgen/src/compare/gate.rs",
+    "loadgen/src/compare/input/unit.rs",
+    "loadgen/src/crowd.rs",
     "loadgen/src/dialect/mod.rs",
+    "loadgen/src/limit.rs",
+    "loadgen/src/output/destination.rs",
+    "loadgen/src/parse.rs",
+    "loadgen/src/streams/capacity.rs",
+    "loadgen/src/streams/plan.rs",
+    "loadgen/src/streams/scale.rs",
+    "loadgen/src/tasks/mix.rs",
+    "loadgen/src/tasks/plan.rs",
+    "loadgen/src/tuning/plan.rs",
+    "loadgen/src/workload.rs",
 ];
 
 /// What code that decides and does nothing may not name.

@@ -2,13 +2,16 @@
 
 mod hgrm;
 mod hlog;
+mod reading;
 mod unit;
 
+pub use reading::Options;
 pub use unit::Unit;
 
 use super::side::Round;
 use crate::result::{Histograms, RunResult, TAGS};
 use hgrm::Layout;
+use reading::{RESPONSE, missing_tag};
 use ringbolt_protocol::text_file::{self, Invalid};
 use std::io::Read;
 
@@ -16,18 +19,6 @@ use std::io::Read;
 const HEAD_BYTES: usize = 64 << 10;
 /// Several times the size of the file of the longest run.
 const FILE_BYTES_MAX: u64 = 2 << 30;
-const LINE_BYTES_MAX: usize = 16 << 20;
-const RESPONSE: &str = TAGS[0];
-
-/// What the command line specifies for a file.
-#[derive(Clone, Debug, Default)]
-pub struct Options {
-    /// Applies if the file does not state its unit.
-    pub unit: Option<Unit>,
-    /// The unit was given for all sides at once, so it may be meant for another file.
-    pub is_unit_shared: bool,
-    pub tag: Option<String>,
-}
 
 /// Returns the round and the unit in which the file was read. Errors start with `name`.
 pub fn read(name: &str, source: impl Read, options: &Options) -> Result<(Round, Unit), String> {
@@ -73,30 +64,4 @@ fn read_run(bytes: &[u8], options: &Options) -> Result<RunResult, String> {
         interval.latency.response = select(&interval.latency);
     }
     Ok(run)
-}
-
-/// Passes each line that is not blank to `take`, with its line ending if it has one. An error starts with
-/// `name:line`. Returns that place for the last line.
-fn each_line(
-    name: &str,
-    text: &str,
-    mut take: impl FnMut(&str) -> Result<(), String>,
-) -> Result<String, String> {
-    for (number, line) in (1_u64..).zip(text.split_inclusive('\n')) {
-        if line.len() >= LINE_BYTES_MAX {
-            return Err(format!("{name}:{number}: the line exceeds the limit of 16 MiB"));
-        }
-        if !line.trim().is_empty() {
-            take(line).map_err(|error| format!("{name}:{number}: {error}"))?;
-        }
-    }
-    Ok(format!("{name}:{}", text.lines().count()))
-}
-
-/// The error for a `--tag` that a file does not have.
-fn missing_tag(tag: &str, present: &str) -> String {
-    format!(
-        "no histogram has the tag '{tag}' (the file has: {present}). Give --tag one of these, or a value for \
-         each run, such as --tag auto,{tag}"
-    )
 }

@@ -1,6 +1,6 @@
 //! The servers' memory and disk over the time of a run, and whether they have levelled.
 
-use super::requests::Figures;
+use super::requests::{Figures, Progress};
 use crate::client::Client;
 use crate::host::allocated_bytes;
 use crate::interrupts;
@@ -8,7 +8,7 @@ use crate::tasks::rig::Scene;
 use crate::words::say;
 use serde::Serialize;
 use serde_json::Value;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
@@ -25,13 +25,6 @@ const AMOUNTS: [(&str, Amount); 3] = [
     ("disk", |sample| sample.disk_bytes),
     ("stored", |sample| sample.stored_bytes),
 ];
-
-/// What the load has done since the start of its warm-up.
-#[derive(Default)]
-pub struct Progress {
-    pub tasks: AtomicU64,
-    pub input_bytes: AtomicU64,
-}
 
 /// Of all nodes together.
 #[derive(Clone, Copy, Default, Serialize)]

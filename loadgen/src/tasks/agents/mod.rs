@@ -9,7 +9,7 @@ mod output;
 mod requests;
 mod suspended;
 
-pub(super) use history::Progress;
+pub(super) use requests::Progress;
 pub(crate) use suspended::WINDOW as SUSPENDING_MAX;
 
 use super::plan::{Operation, Plan};

@@ -1,6 +1,5 @@
 //! Requests of the task protocol, on a worker's and a caller's connection to each shard.
 
-use super::history::Progress;
 use crate::client::{Client, Listener, Session, await_cluster, token, unexpected};
 use crate::dialect::Message;
 use crate::tasks::queue::create_queue;
@@ -12,6 +11,7 @@ use ringbolt_protocol::tasks::headers::{ACK_WAIT, ID, TENANT};
 use ringbolt_protocol::tasks::subjects::{OUTPUT_STREAM, group_of, job_subject};
 use serde_json::Value;
 use std::cell::Cell;
+use std::sync::atomic::AtomicU64;
 
 /// The stream of output needs less than this for a write, beside its chunks.
 const WRITE_OVERHEAD_BYTES: u64 = 256;
@@ -172,4 +172,11 @@ pub fn task_of(answer: &Message<'_>) -> Result<usize, String> {
 pub fn header<'a>(message: &Message<'a>, name: &str) -> Result<&'a str, String> {
     let value = headers::find(message.headers, name).and_then(|value| str::from_utf8(value).ok());
     value.ok_or_else(|| unexpected(&format!("the header {name}"), message))
+}
+
+/// What the load has done since the start of its warm-up.
+#[derive(Default)]
+pub struct Progress {
+    pub tasks: AtomicU64,
+    pub input_bytes: AtomicU64,
 }
