@@ -20,8 +20,8 @@ pub struct Meter {
     pub(super) progress: Option<(Arc<Shared>, usize)>,
     /// Of an open loop.
     pacer: Option<Pacer>,
-    /// How late each unanswered request was sent. Answers come almost in order, so they take these in turn.
-    lateness: VecDeque<u64>,
+    /// When each unanswered request was due, and how late it was sent.
+    lateness: VecDeque<(u64, u64)>,
     /// When the load last found its window full.
     held_at: u64,
     shown_at: u64,
@@ -76,7 +76,7 @@ impl Meter {
         if self.pacer.is_some() {
             due = self.peek_due(now)?;
             self.pass_due();
-            self.lateness.push_back(now - due.max(self.held_at));
+            self.lateness.push_back((due, now - due.max(self.held_at)));
         }
         self.expect(now, messages);
         self.recorder.timeline.count(self.within(due), messages as i64);
@@ -103,15 +103,21 @@ impl Meter {
         let Some(due) = due else { return };
         let (intended, latency) = (self.within(due), now.saturating_sub(due));
         self.recorder.timeline.count(intended, -(messages as i64));
-        let lateness = self.lateness.pop_front().unwrap_or(0).min(latency);
+        let lateness = self.take_lateness(due).min(latency);
         self.recorder.latency(intended, lateness, intended + latency);
     }
 
     /// Counts the answer to a request whose latency is not the server's, such as that of a timer.
     pub fn answered_untimed(&mut self, due: u64, now: u64, bytes: usize) {
         self.recorder.timeline.count(self.within(due), -1);
-        self.lateness.pop_front();
+        self.take_lateness(due);
         self.answered(None, now, 1, bytes);
+    }
+
+    /// Tasks are answered out of order. An answer without its own entry takes the oldest, so that none stays.
+    fn take_lateness(&mut self, due: u64) -> u64 {
+        let place = self.lateness.binary_search_by_key(&due, |&(due, _)| due).unwrap_or(0);
+        self.lateness.remove(place).map_or(0, |(_, lateness)| lateness)
     }
 
     /// A connection has been useless `since` then. Returns the outage, for [`Meter::recover`].

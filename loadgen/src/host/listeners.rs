@@ -13,7 +13,10 @@ pub fn listeners(pid: u32, address: &Address) -> Vec<Listener> {
     match address {
         Address::Inet(address) => tcp(pid, *address),
         Address::Unix(path) => {
-            rows(&pid.to_string(), "unix").filter_map(|row| unix_row(&row, path)).collect()
+            let all = Vec::from_iter(rows(&pid.to_string(), "unix").filter_map(|row| unix_row(&row, path)));
+            // A relative path may be that of a server in another directory.
+            let has_absolute = all.iter().any(|&(is_absolute, _)| is_absolute);
+            all.into_iter().filter(|row| row.0 == has_absolute).map(|(_, listener)| listener).collect()
         }
     }
 }
@@ -39,7 +42,8 @@ fn tcp(pid: u32, address: SocketAddr) -> Vec<Listener> {
     choices.into_iter().flatten().map(bound_to).find(|found| !found.is_empty()).unwrap_or_default()
 }
 
-fn unix_row(row: &str, path: &Path) -> Option<Listener> {
+/// Also returns whether the server has bound an absolute path.
+fn unix_row(row: &str, path: &Path) -> Option<(bool, Listener)> {
     let cells: Vec<&str> = row.split_whitespace().collect();
     let [_, _, _, UNIX_LISTENING, _, _, inode, _, ..] = cells[..] else { return None };
     // The table has the path as the server wrote it, which may be relative to the server's directory.
@@ -47,5 +51,6 @@ fn unix_row(row: &str, path: &Path) -> Option<Listener> {
     let bound = Path::new(bound.trim_start_matches("./"));
     let is_same =
         if bound.is_absolute() { bound.canonicalize().ok()? == path } else { path.ends_with(bound) };
-    is_same.then_some(Listener { inode: inode.parse().ok()?, user: path.metadata().ok()?.uid() })
+    let listener = Listener { inode: inode.parse().ok()?, user: path.metadata().ok()?.uid() };
+    is_same.then_some((bound.is_absolute(), listener))
 }

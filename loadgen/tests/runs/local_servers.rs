@@ -41,6 +41,8 @@ fn reserved_port() -> (Socket, String) {
 #[test]
 fn the_cpu_time_of_a_running_server_is_measured_without_its_pid() {
     let (server, unix) = (Server::start(&[]), start_on_unix_socket(&cores()[0].to_string()));
+    // This one binds the same name in its own directory.
+    let _other = Server::start(&["--native-unix", "socket"]);
     for address in [&server.native, &unix.address().to_string()] {
         let (run, finished) = brief_run(&["--address", address]);
         assert!(run.usage.server.is_some(), "{address}: {}", finished.stderr);
