@@ -188,6 +188,34 @@ fn links_are_dialled_with_the_valid_certificate_after_an_expired_one_has_replace
     }
 }
 
+#[test]
+fn a_renewal_keeps_the_names_that_peers_and_clients_expect() {
+    let hosts = Hosts::new(230);
+    let issue = |names: &[&str]| hosts.authority.issue_for_names("bus-4", names);
+    issue(&["route.invalid", "bus-4.invalid", "bus.invalid"]);
+    let _node = hosts.start(4, &[4], "--tls-watch 20ms");
+    for (lost, kept) in [("route.invalid", "bus-4.invalid"), ("bus-4.invalid", "route.invalid")] {
+        issue(&[kept, "bus.invalid"]);
+        hosts.await_log(4, &format!("is not valid for {lost}"));
+    }
+    assert!(!hosts.authority.read("bus-4.log").contains("Reloaded: TLS files"));
+    issue(&["route.invalid", "bus-4.invalid"]);
+    hosts.await_log(4, "Reloaded: TLS files");
+}
+
+#[test]
+fn routes_keep_their_certificate_until_the_ca_file_trusts_the_new_one() {
+    let (hosts, next) = (Hosts::new(240), Authority::new());
+    let first = hosts.start(1, &[1, 2], "--tls-watch 20ms");
+    next.issue("issued", &private_host(241));
+    hosts.authority.write("bus-1", &next.read("issued"));
+    hosts.await_log(1, "is not signed by a CA in the CA file of the routes");
+    let second = hosts.start(2, &[1, 2], "");
+    [&first, &second].into_iter().for_each(|node| await_nodes(node, 2));
+    hosts.authority.write("ca", &(hosts.authority.read("ca") + &next.read("ca")));
+    hosts.await_log(1, "Reloaded: TLS files");
+}
+
 /// The steps of the runbook. A node restarts after each, so that its links are made with that step's files.
 #[test]
 fn the_ca_of_a_running_cluster_is_changed_in_three_steps() {

@@ -114,6 +114,11 @@ impl Authority {
         self.certify(file, name, &KeyPair::generate().expect("a key"));
     }
 
+    pub fn issue_for_names(&self, file: &str, names: &[&str]) {
+        let params = CertificateParams::new(Vec::from_iter(names.iter().map(|&name| name.to_owned())));
+        self.sign(file, &params.expect("names"), &KeyPair::generate().expect("a key"));
+    }
+
     /// The certificate is valid from the start of the first year to the start of the last.
     pub fn issue_for_years(&self, file: &str, name: &str, years: Range<i32>) {
         let mut params = CertificateParams::new([name.to_owned()]).expect("a name");

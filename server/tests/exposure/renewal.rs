@@ -32,9 +32,26 @@ fn new_files_are_noticed_and_wrong_ones_change_nothing() {
     let metrics = || crate::harness::http::get(&server.admin, "/metrics").body;
     await_some("a failure", || (!metrics().contains("tls_watch_failures_total 0")).then_some(()));
     assert!(is_served(&mut connect("localhost")) && !is_served(&mut connect("renamed")));
-    authority.issue("localhost", "renamed");
+    authority.issue_for_names("localhost", &["localhost", "renamed"]);
     await_some("the new certificate", || is_served(&mut connect("renamed")).then_some(()));
     assert!(is_served(&mut first));
+}
+
+#[test]
+fn a_renewal_may_drop_a_name_but_not_be_for_another_host() {
+    let root = Authority::new();
+    root.issue_for_names("localhost", &["old", "localhost"]);
+    let flags = format!("{} --tls-watch 20ms --log info --log-file {}", root.flags(), root.path("log"));
+    let server = Server::start(&flags.split(' ').collect::<Vec<_>>());
+    let serves = |host| is_served(&mut root.secure(from(1, &server.nats), "ann", host));
+    root.issue("localhost", "other");
+    await_some("a refusal", || root.read("log").find("is not valid for old"));
+    server.signal("HUP");
+    await_some("a refused reload", || root.read("log").find("Failed to reload server configuration"));
+    assert!(serves("localhost"));
+    root.issue("localhost", "localhost");
+    await_some("the new certificate", || (!serves("old")).then_some(()));
+    assert!(serves("localhost"));
 }
 
 #[test]

@@ -73,10 +73,12 @@ impl Bound {
             let name = config.listener_names.get(&listener).filter(|_| !bound.ip().is_unspecified());
             let named = name.map(|host| Endpoint { host: host.clone(), port: bound.port() });
             let all = announced(advertised.or(named), bound);
-            match tls.filter(|tls| !tls.settings.is_optional() || !tls.host_names().is_empty()) {
+            let all = match tls.filter(|tls| !tls.settings.is_optional() || !tls.host_names().is_empty()) {
                 Some(tls) => own_name.verifiable(all, &tls.host_names(), |host| tls.covers(host)),
                 None => all,
-            }
+            };
+            acceptors.set_announced(listener, all.iter().map(|endpoint| endpoint.host.clone()).collect());
+            all
         };
         let urls = |listener, text, bound: Option<SocketAddr>| {
             let all = bound.into_iter().flat_map(|bound| endpoints(listener, advertised(text), bound));

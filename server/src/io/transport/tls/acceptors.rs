@@ -24,6 +24,8 @@ pub struct TlsAcceptors(Arc<Shared>);
 struct Shared {
     listeners: BTreeMap<Listener, Arc<TlsAcceptor>>,
     connectors: Connectors,
+    /// The hosts at which others have been told to verify each listener.
+    announced: Mutex<BTreeMap<Listener, Vec<String>>>,
     /// Serialises reloads, so that the file watcher cannot restore settings that a reload has replaced.
     reloading: Mutex<()>,
     reloads: AtomicU64,
@@ -119,7 +121,12 @@ impl TlsAcceptors {
         }
     }
 
-    /// Fails if a reload would replace a valid certificate with one that is out of date.
+    /// Notes the hosts that a renewed certificate of this listener must still be valid for.
+    pub fn set_announced(&self, listener: Listener, hosts: Vec<String>) {
+        self.0.announced.lock().unwrap_or_else(PoisonError::into_inner).insert(listener, hosts);
+    }
+
+    /// Fails if a reload would replace a certificate with one that is out of date, or that its peers refuse.
     pub fn check_renewal(&self, loaded: &LoadedTls, links: &Links) -> Result<(), ConfigError> {
         self.check_successors(loaded)?;
         self.0.connectors.check_renewal(links)
@@ -167,9 +174,17 @@ impl TlsAcceptors {
     }
 
     fn check_successors(&self, loaded: &LoadedTls) -> Result<(), ConfigError> {
-        let mut both =
-            loaded.0.iter().filter_map(|(&listener, next)| Some((self.tls_config(listener)?, next)));
-        both.try_for_each(|(active, next)| active.lifetimes.check_successor(&next.lifetimes))
+        let announced = self.0.announced.lock().unwrap_or_else(PoisonError::into_inner);
+        for (&listener, next) in &loaded.0 {
+            let Some(active) = self.tls_config(listener) else { continue };
+            active.lifetimes.check_successor(&next.lifetimes)?;
+            let hosts = announced.get(&listener).map_or(&[][..], Vec::as_slice);
+            match listener {
+                Listener::Cluster => active.identity.check_successor_of_node(&next.identity)?,
+                _ => active.identity.check_successor(&next.identity, hosts)?,
+            }
+        }
+        Ok(())
     }
 
     fn activate(&self, loaded: LoadedTls) {

@@ -3,6 +3,7 @@
 use super::certificates::{self, Fingerprint};
 use super::client_verifier::ClientVerifier;
 use super::explain::certificate_problem;
+use super::identity::{Identity, is_for_host};
 use super::lifetimes::Lifetimes;
 use super::pem::{self, Kind};
 use crate::config::{ClientCertificates, ConfigError, TlsSettings, TlsVersion};
@@ -54,8 +55,7 @@ pub(super) type Stamp = Option<(u64, u64, i64, i64)>;
 pub struct TlsConfig {
     pub(super) config: Arc<ServerConfig>,
     pub settings: TlsSettings,
-    /// The certificate for clients that ask for no name.
-    first: Option<CertificateDer<'static>>,
+    pub(super) identity: Identity,
     pub(super) lifetimes: Lifetimes,
     pub(super) warnings: Vec<String>,
     /// Taken before the files were read.
@@ -68,7 +68,7 @@ impl TlsConfig {
     pub fn load(settings: &TlsSettings) -> Result<TlsConfig, ConfigError> {
         let (stamps, mut warnings, mut revoked) = (stamps(settings), Vec::new(), BTreeSet::new());
         let provider = Arc::new(provider(settings, &mut warnings)?);
-        let (mut keys, mut lifetimes) = (Vec::new(), Lifetimes::new());
+        let (mut keys, mut lifetimes, mut identity) = (Vec::new(), Lifetimes::new(), Identity::default());
         for (certificate, key) in &settings.certificates {
             let certified = certified_key(certificate, key, &provider)?;
             // The first certificate is the one with which this node dials the others.
@@ -80,15 +80,17 @@ impl TlsConfig {
             }
             warn_of_key(&certified, key, &mut warnings);
             lifetimes.add_chain(certificate, &certified.cert);
+            identity.add_chain(certificate, &certified.cert);
             keys.push(Arc::new(certified));
         }
         warn_of_unused_blocks(settings, &mut warnings);
         if let Some(path) = &settings.ca_file {
             // A listener that verifies no client does not need the file, but its clients need that CA.
-            lifetimes.add_trusted(path, &certificates("tls_ca_file", path).unwrap_or_default());
+            let trusted = certificates("tls_ca_file", path).unwrap_or_default();
+            lifetimes.add_trusted(path, &trusted);
+            identity.set_trusted(&trusted);
         }
         warnings.extend(lifetimes.warnings());
-        let first = keys.first().and_then(|key| key.cert.first().cloned());
         let verifier = match settings.clients {
             ClientCertificates::Unasked => WebPkiClientVerifier::no_client_auth(),
             _ => verifier(settings, &provider, &mut revoked)?,
@@ -111,7 +113,7 @@ impl TlsConfig {
             ));
         }
         let (config, settings) = (Arc::new(config), settings.clone());
-        Ok(TlsConfig { config, settings, first, lifetimes, warnings, stamps, revoked })
+        Ok(TlsConfig { config, settings, identity, lifetimes, warnings, stamps, revoked })
     }
 
     /// The earliest expiry of the listener's own certificates, in Unix seconds.
@@ -121,12 +123,12 @@ impl TlsConfig {
 
     /// Whether the first certificate is valid for this name or address.
     pub fn covers(&self, host: &str) -> bool {
-        self.first.as_ref().is_some_and(|first| is_for_host(first, host))
+        self.identity.first().is_some_and(|first| is_for_host(first, host))
     }
 
     /// The DNS names in the first certificate.
     pub fn host_names(&self) -> Vec<String> {
-        self.first.as_ref().map(certificates::host_names).unwrap_or_default()
+        self.identity.first().map(certificates::host_names).unwrap_or_default()
     }
 
     /// What the listener requires of clients.
@@ -155,12 +157,6 @@ pub(super) fn versions(settings: &TlsSettings) -> &'static [&'static SupportedPr
         TlsVersion::V12 => &ALL,
         TlsVersion::V13 => &ALL[..1],
     }
-}
-
-/// Whether a certificate is valid for a host name or an address.
-pub(super) fn is_for_host(certificate: &CertificateDer<'_>, host: &str) -> bool {
-    let both = ParsedCertificate::try_from(certificate).ok().zip(ServerName::try_from(host).ok());
-    both.is_some_and(|(certificate, name)| verify_server_name(&certificate, &name).is_ok())
 }
 
 pub(super) fn stamps(settings: &TlsSettings) -> Vec<Stamp> {

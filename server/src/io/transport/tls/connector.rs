@@ -1,7 +1,8 @@
 //! The TLS config of a dialled route or leaf connection.
 
 use super::certificates::{self, fingerprint};
-use super::config::{self, Stamp, in_file, invalid, is_for_host};
+use super::config::{self, Stamp, in_file, invalid};
+use super::identity::{Identity, is_for_host};
 use super::lifetimes::Lifetimes;
 use super::pem::{self, Kind};
 use crate::config::{ConfigError, DialOptions};
@@ -20,6 +21,7 @@ use std::sync::Arc;
 pub struct Connector {
     config: ClientConfig,
     verifier: ServerVerifier,
+    pub(super) identity: Identity,
     pub(super) lifetimes: Lifetimes,
     /// Taken before the files were read.
     pub(super) stamps: Vec<Stamp>,
@@ -70,9 +72,14 @@ impl Connector {
             hosts: Vec::new(),
             algorithms: provider.signature_verification_algorithms,
         };
+        let mut identity = Identity::default();
         let own = tls.certificates.first().map(|(chain, key)| {
-            config::certified_key(chain, key, &provider).inspect(|own| lifetimes.add_chain(chain, &own.cert))
+            config::certified_key(chain, key, &provider).inspect(|own| {
+                lifetimes.add_chain(chain, &own.cert);
+                identity.add_chain(chain, &own.cert);
+            })
         });
+        identity.set_trusted(&verifier.trusted);
         let builder = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(config::versions(tls))
             .map_err(|error| invalid("cipher_suites", error.to_string()))?
@@ -83,7 +90,7 @@ impl Connector {
             None => builder.with_no_client_auth(),
         };
         config.resumption = Resumption::disabled();
-        Ok(Connector { config, verifier, lifetimes, stamps })
+        Ok(Connector { config, verifier, identity, lifetimes, stamps })
     }
 
     /// Starts a handshake with a server that must be one of `hosts`. The first is sent as SNI.

@@ -46,8 +46,7 @@ impl Connectors {
     pub fn load(&self, options: &DialOptions) -> Result<Connector, ConfigError> {
         let mut result = Connector::load(options);
         for kept in self.lock().iter_mut().filter(|kept| kept.is_for(options)) {
-            let lifetimes = &kept.connector.lifetimes;
-            match result.and_then(|next| lifetimes.check_successor(&next.lifetimes).map(|()| next)) {
+            match result.and_then(|next| kept.check_successor(&next).map(|()| next)) {
                 Ok(next) => (kept.connector, kept.fault) = (next, None),
                 Err(error) => {
                     if kept.fault.replace(error.to_string()) != kept.fault {
@@ -62,13 +61,13 @@ impl Connectors {
         result
     }
 
-    /// Fails if a reload would make a link use a certificate that is out of date.
+    /// Fails if a reload would make a link use a worse certificate than it has.
     pub(super) fn check_renewal(&self, links: &Links) -> Result<(), ConfigError> {
         for (_, options) in dials(links) {
             let Ok(next) = Connector::load(options) else { continue };
             let all = self.lock();
             let mut before = all.iter().filter(|kept| kept.options.tls.files().eq(options.tls.files()));
-            before.try_for_each(|kept| kept.connector.lifetimes.check_successor(&next.lifetimes))?;
+            before.try_for_each(|kept| kept.check_successor(&next))?;
         }
         Ok(())
     }
@@ -108,6 +107,15 @@ impl Connectors {
 }
 
 impl Kept {
+    /// Only the other end knows which names and CAs it accepts from a leaf node or a gateway.
+    fn check_successor(&self, next: &Connector) -> Result<(), ConfigError> {
+        self.connector.lifetimes.check_successor(&next.lifetimes)?;
+        match self.kind {
+            Listener::Cluster => self.connector.identity.check_successor_of_node(&next.identity),
+            _ => Ok(()),
+        }
+    }
+
     fn is_for(&self, options: &DialOptions) -> bool {
         self.options.tls == options.tls && self.options.is_insecure == options.is_insecure
     }

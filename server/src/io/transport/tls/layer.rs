@@ -2,9 +2,10 @@
 
 use super::acceptor::TlsAcceptor;
 use super::certificates::{self, Fingerprint};
-use super::config::{TlsConfig, is_for_host};
+use super::config::TlsConfig;
 use super::engine::{Engine, Progress};
 use super::explain::handshake_error;
+use super::identity::is_for_host;
 use crate::config::{ClientCertificates, HandshakeFirst};
 use crate::io::transport::layer::{Layer, Next, Unpacked};
 use ringbolt_shard::{CloseReason, Nanos, Tls, TlsInfo};

@@ -10,6 +10,7 @@ mod connectors;
 mod dialled_layer;
 mod engine;
 mod explain;
+mod identity;
 mod layer;
 mod lifetimes;
 mod outbound;
