@@ -72,3 +72,18 @@ fn connections_reset_while_buffers_are_exhausted_leave_nothing_behind() {
     // The server still serves.
     server.connect().barrier();
 }
+
+#[test]
+fn the_log_names_a_connection_that_was_reset_before_its_accept_by_an_unknown_address() {
+    let log = tempfile::NamedTempFile::new().expect("a file");
+    let server = Server::start(&["--log", "debug", "--log-file", log.path().to_str().expect("UTF-8")]);
+    // A running shard may look the address up in time.
+    let text = await_some("a connection without an address", || {
+        server.signal("STOP");
+        reset(connect(server.nats.parse().expect("an address")).expect("the backlog takes it"));
+        server.signal("CONT");
+        let text = std::fs::read_to_string(&log).expect("the log");
+        (text.contains("0.0.0.0:0 - cid:") || text.contains("unix - cid:")).then_some(text)
+    });
+    assert!(!text.contains("unix - cid:"), "{text}");
+}

@@ -139,6 +139,8 @@ impl<P: Platform> ShardLoop<P> {
         {
             return Ok(());
         }
+        // The core takes a connection without an address for one of a Unix socket.
+        let peer = peer.or((accepted.kind.transport != Transport::Unix).then_some((UNKNOWN, 0).into()));
         self.start(now, slot, self.listeners.of(&accepted).wrap.as_ref().map(|wrap| wrap(now)), peer)
     }
 
