@@ -81,11 +81,17 @@ fn acknowledged_messages_survive_kills_without_io_uring() {
 fn clients_cannot_take_the_descriptors_of_the_store_with_epoll() {
     let folder = tempfile::tempdir().expect("a directory");
     let store = folder.path().join("store").display().to_string();
-    let flags = ["--io", "epoll", "--streams-directory", &store];
-    let server = Server::start_in(folder, under("ulimit -n 200 && exec"), &flags);
+    let flags = ["--io", "epoll", "--shards", "2", "--streams-directory", &store];
+    let (code, text) = run(under("ulimit -n 239 && exec"), &[&["check-host"], &flags[..]].concat());
+    assert!(code == Some(1) && text.contains("240 are needed"), "{text}");
+    let server = Server::start_in(folder, under("ulimit -n 240 && exec"), &flags);
     let mut client = Nats::connect(&server, "");
-    let _flood: Vec<_> = (0..300).map(|_| std::net::TcpStream::connect(&server.nats)).collect();
+    let flood = |address, count| Vec::from_iter((0..count).map(|_| std::net::TcpStream::connect(address)));
+    let _of_clients = flood(&server.nats, 300);
     server.await_metric("ringbolt_connections_refused_total", |count| count >= 1.0);
+    let _of_admin = flood(&server.admin, 100);
+    // This request is accepted after the flood.
+    server.metric("ringbolt_connections");
     client.api("STREAM.CREATE.S", r#"{"name":"S","subjects":["s"]}"#);
     client.request("s", "kept");
     assert_eq!(client.api("STREAM.INFO.S", "")["state"]["messages"], 1);

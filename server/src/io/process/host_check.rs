@@ -18,9 +18,6 @@ use std::time::{Duration, Instant};
 
 /// Threads of every server: log, admin, pinning, purge, TLS watch, and four for the control plane.
 const THREADS_BASE: usize = 9;
-/// Descriptors that are needed without any connection.
-const DESCRIPTORS_PER_SHARD: u64 = 16;
-const DESCRIPTORS_BASE: u64 = 64;
 /// What a start takes besides the receive buffers: for the process, for each shard, and for each mesh link.
 const MEMORY_BYTES_BASE: usize = 12 << 20;
 const MEMORY_BYTES_PER_SHARD: usize = 1 << 20;
@@ -200,7 +197,7 @@ pub fn obstacles(facts: &HostFacts, config: &Config) -> Vec<String> {
             facts.threads_missing
         ));
     }
-    let descriptors = DESCRIPTORS_BASE + DESCRIPTORS_PER_SHARD * config.cores.len() as u64;
+    let descriptors = OpenFiles::new(config).limit_min;
     if facts.open_files_max < descriptors {
         found.push(format!(
             "only {} files may be open, and {descriptors} are needed: raise the hard limit with \

@@ -10,6 +10,8 @@ const BASE: usize = 32;
 const PER_SHARD: usize = 16;
 /// Cached files in each of their three open modes, plus write-ahead logs and unsynced files.
 const STORE_PER_SHARD: usize = 3 * storage::FILES_MAX + 32;
+/// The part of those without which a store cannot work.
+const STORE_PER_SHARD_MIN: usize = 16;
 /// Accepted sockets that may wait for one shard: as many as it starts in two turns.
 const IN_TRANSIT_MAX: u64 = 64;
 /// The table costs 8 bytes per descriptor, so it grows further only when it must.
@@ -20,13 +22,21 @@ pub(super) struct OpenFiles {
     shards: u64,
     reserved: u64,
     connections_max: u64,
+    /// The server does not start with a lower limit.
+    pub limit_min: u64,
 }
 
 impl OpenFiles {
     pub fn new(config: &Config) -> OpenFiles {
         let shards = config.cores.len();
         let store = if config.streams.is_some() { STORE_PER_SHARD } else { 0 };
+        let limit_min = match config.streams {
+            // Clients may take almost a third: their quarter, and the sockets in transit.
+            Some(_) => (BASE + admin::CONNECTIONS_MAX + shards * (PER_SHARD + STORE_PER_SHARD_MIN)) * 3 / 2,
+            None => 2 * BASE + shards * PER_SHARD,
+        };
         OpenFiles {
+            limit_min: limit_min as u64,
             shards: shards as u64,
             reserved: (BASE + admin::CONNECTIONS_MAX + shards * (PER_SHARD + store)) as u64,
             connections_max: config.connections_max as u64,
