@@ -10,6 +10,7 @@ use std::fmt::Display;
 const RAW_HELP: &str = "Print only the payload: its exact bytes, unless the output is a terminal";
 /// The most that the server lists of each shard and stream.
 const COMPARED_MAX: usize = 1000;
+const SHOWN_MAX: usize = 20;
 
 pub fn command() -> Command {
     let id = || Arg::new("id").value_name("ID").help("ID of a dead letter, as shown by `dlq list`");
@@ -57,8 +58,8 @@ pub fn run<E: From<String> + Display>(
     };
     let look_up = || ask("GET", &format!("/dead-letters?{which}"));
     let is_for_all = matches!(name, "replay" | "purge") && id.is_none();
-    let before =
-        if is_for_all { ask("GET", &format!("/dead-letters?limit={COMPARED_MAX}"))? } else { Value::Null };
+    let compared = || ask("GET", &format!("/dead-letters?limit={COMPARED_MAX}"));
+    let before = if is_for_all { compared()? } else { Value::Null };
     let answer = match name {
         "list" => ask("GET", "/dead-letters")?,
         "show" => look_up()?,
@@ -77,11 +78,11 @@ pub fn run<E: From<String> + Display>(
             _ => ("purged", "some dead letters could not be deleted"),
         };
         let text = format!("{} {done}\n", answer["count"]);
-        let problem = match ask("GET", "/dead-letters?limit=20") {
+        let problem = match compared() {
             Ok(letters) if letters.get(0).is_none() => None,
             Ok(letters) => {
                 warn("dead letters remain. Oldest:");
-                list(&letters).lines().for_each(warn);
+                list(&letters).lines().take(1 + SHOWN_MAX).for_each(warn);
                 has_any_of(&letters, &before).then_some(why)
             }
             Err(error) => {
@@ -107,7 +108,9 @@ pub fn run<E: From<String> + Display>(
 fn has_any_of(remaining: &Value, before: &Value) -> bool {
     let [remaining, before] = [remaining, before].map(|list| list.as_array().map_or(&[][..], Vec::as_slice));
     let is_old = |letter: &Value| before.iter().any(|old| old["id"] == letter["id"]);
-    remaining.iter().any(|letter| before.len() >= COMPARED_MAX || is_old(letter))
+    // A full group on another shard keeps a replayed letter under a new id, without having delivered it.
+    let is_returned = |letter: &Value| letter["reason"] == "exhausted" && letter["deliveries"] == 0;
+    remaining.iter().any(|letter| before.len() >= COMPARED_MAX || is_old(letter) || is_returned(letter))
 }
 
 /// Subjects and errors come from clients, and must not begin a line of their own.
