@@ -4,7 +4,7 @@ use crate::failure::{Result, Status};
 use crate::output::{self, Output, with_bytes};
 use crate::task_transcript::{self, Transcript};
 use clap::Args;
-use ringbolt_client::tasks::{Job, OutputEvent, State, Task};
+use ringbolt_client::tasks::{Cut, Job, OutputEvent, State, Task};
 use ringbolt_client::{Error, Wait};
 use ringbolt_protocol::text;
 use serde_json::json;
@@ -40,6 +40,8 @@ struct Printer {
     is_inside_line: bool,
     /// The output continues text from an earlier command.
     is_resumed: bool,
+    /// The step of the first start, if that may repeat a run before the cursor, and its starts so far.
+    doubtful: Option<(u64, usize)>,
     transcript: Transcript,
 }
 
@@ -87,6 +89,7 @@ impl Reading {
             is_terminal: io::stdout().is_terminal(),
             is_inside_line: false,
             is_resumed: self.cursor.is_some_and(|cursor| !cursor.is_empty()),
+            doubtful: None,
             transcript: Transcript::new(),
         };
         let mut is_live = false;
@@ -105,6 +108,11 @@ impl Reading {
         printer.transcript.flush()?;
         printer.end_line()?;
         ended?;
+        if let Some((step, starts)) = printer.doubtful
+            && may_have_more_starts(task, step, starts).await?
+        {
+            printer.transcript.mark_withdrawn_text();
+        }
         match output.state() {
             Some(State::Canceled) => Err(Error::TaskCanceled.into()),
             Some(State::Failed) => {
@@ -118,6 +126,26 @@ impl Reading {
     }
 }
 
+/// Whether the whole output starts a step more often than its part after the cursor has. A cursor does not
+/// name its step, and a job that was handed back runs again under the number of its attempt.
+async fn may_have_more_starts(task: &Task, wanted: u64, known: usize) -> Result<bool> {
+    let output = task.output(None)?;
+    let (mut starts, mut follows_gap) = (0, false);
+    loop {
+        match output.next_within(Duration::ZERO).await {
+            Ok(Some(OutputEvent::Start { step, .. })) if step == wanted => {
+                starts += 1;
+                if starts > known || follows_gap {
+                    return Ok(true);
+                }
+            }
+            Ok(Some(event)) => follows_gap = event == OutputEvent::Cut(Cut::Expired),
+            Ok(None) | Err(Error::TimedOut) => return Ok(false),
+            Err(error) => return Err(error.into()),
+        }
+    }
+}
+
 impl Printer {
     /// A terminal and JSON show where an attempt starts, so the transcript gets none of their text.
     fn record(&mut self, event: &OutputEvent, kept: u64) -> Result {
@@ -126,10 +154,15 @@ impl Printer {
             OutputEvent::Chunk(ref chunk) => self.transcript.push(if is_plain { &chunk.data } else { b"" }),
             OutputEvent::Cut(cut) => self.transcript.cut(cut),
             OutputEvent::Start { generation, step, attempt } => {
-                // A cursor does not name its step, so each start but a step's first may repeat that one.
-                let is_new_step = step > 1 && (generation, attempt, kept) == (1, 1, 0);
-                if is_plain && self.is_resumed && !self.transcript.has_step() && !is_new_step {
-                    self.transcript.mark_withdrawn_text();
+                if is_plain && self.is_resumed && !self.transcript.has_step() {
+                    let may_be_new_step = step > 1 && (generation, attempt, kept) == (1, 1, 0);
+                    match may_be_new_step {
+                        true => self.doubtful = Some((step, 0)),
+                        false => self.transcript.mark_withdrawn_text(),
+                    }
+                }
+                if let Some((_, starts)) = self.doubtful.as_mut().filter(|(own, _)| *own == step) {
+                    *starts += 1;
                 }
                 self.transcript.start(step, kept)?;
             }

@@ -3,8 +3,10 @@
 use crate::failure::{Failure, Result, Status};
 use crate::input::past_time;
 use crate::output::{Output, task_json};
+use crate::task_settings::unknown;
 use clap::Args;
-use ringbolt_client::tasks::{self, Blocked, Changes, Count, Filter, State, Tasks, Waiting};
+use ringbolt_client::Error;
+use ringbolt_client::tasks::{self, Blocked, Changes, Count, Filter, Limits, State, Tasks, Waiting};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::time::{Duration, SystemTime};
@@ -116,7 +118,11 @@ impl Targets {
             let text = format!("{}, generation {}", status.label(), status.generation);
             return out.line(&task_json(&status), text);
         }
-        let selected = tasks.retryable(&self.selectors.required_filter()?).await?;
+        let filter = self.selectors.required_filter()?;
+        let selected = tasks.retryable(&filter).await?;
+        if selected.is_empty() {
+            check_names(&filter, tasks).await?;
+        }
         if self.dry_run {
             print_plan("retry", counted, &selected, out)?;
             if selected.iter().any(|task| task.parent.is_some()) {
@@ -135,11 +141,39 @@ impl Targets {
             }
             return out.line(&task_json(&status), "Canceled");
         }
-        let selected = tasks.cancelable(&self.selectors.required_filter()?).await?;
+        let filter = self.selectors.required_filter()?;
+        let selected = tasks.cancelable(&filter).await?;
+        if selected.is_empty() {
+            check_names(&filter, tasks).await?;
+        }
         if self.dry_run {
             return print_plan("cancel", counted, &selected, out);
         }
         print_changes("Canceled", counted, &tasks.cancel_each(&selected).await, out)
+    }
+}
+
+/// Tells a typing error from a repeat, whose tasks still exist in another state.
+async fn check_names(filter: &Filter, tasks: &Tasks) -> Result {
+    check_capability(filter.capability.as_deref(), tasks).await?;
+    let mut named = Filter::new();
+    (named.capability, named.tenant) = (filter.capability.clone(), filter.tenant.clone());
+    (named.parent, named.id_prefix) = (filter.parent.clone(), filter.id_prefix.clone());
+    let flags = [("tenant", &named.tenant), ("parent", &named.parent), ("id-prefix", &named.id_prefix)];
+    let flags = flags.iter().filter_map(|(flag, value)| Some(format!("--{flag} {}", value.as_ref()?)));
+    let flags = Vec::from_iter(flags).join(" ");
+    if flags.is_empty() || !tasks.list_with(1, &named).await?.is_empty() {
+        return Ok(());
+    }
+    Err(Status::NotFound.because(format!("no task in any state matches {flags}; check the names")))
+}
+
+/// Fails if the capability has no queue. A user who may not read its settings cannot find that out.
+pub async fn check_capability(capability: Option<&str>, tasks: &Tasks) -> Result {
+    let Some(capability) = capability else { return Ok(()) };
+    match Box::pin(tasks.configure(capability, &Limits::new())).await {
+        Err(Error::Api { code: 404, .. }) => Err(Status::NotFound.because(unknown(capability))),
+        _ => Ok(()),
     }
 }
 

@@ -208,6 +208,27 @@ fn deleting_needs_a_selection_and_spares_unfinished_tasks() {
 }
 
 #[test]
+fn misspelt_selection_fails_but_a_repeated_one_succeeds() {
+    Shell::start(&[]).run(
+        "ringbolt task submit work x --id a --tenant t
+        for verb in cancel retry 'cancel --dry-run'; do
+            prints 5 'capability wrok' ringbolt task $verb --capability wrok
+            for flag in tenant parent id-prefix; do
+                prints 5 \"no task*--$flag typo\" ringbolt task $verb --$flag typo --capability work
+            done
+        done
+        for words in 'delete a' 'delete a b' 'delete --all' 'delete --all --dry-run' 'delete-tenant t'; do
+            prints 5 'capability wrok' ringbolt task $words --capability wrok
+        done
+        prints 0 'Retried 0' ringbolt task retry --tenant t --error quota
+        for count in 1 0; do prints 0 \"Canceled $count\" ringbolt task cancel --tenant t; done
+        for count in 1 0; do prints 0 \"Deleted $count\" ringbolt task delete a --capability work; done
+        prints 0 'Deleted 0' ringbolt task delete-tenant t --capability work
+        prints 0 'Retried 0' ringbolt task retry --capability work",
+    );
+}
+
+#[test]
 fn one_person_is_selected_by_a_prefix_and_erased() {
     Shell::start(&[]).run(
         r#"for id in ann:1 ann:2 anna:1 b c d; do ringbolt task submit work x --id $id --tenant t; done
@@ -290,6 +311,20 @@ fn output_after_a_retry_is_the_text_of_the_winning_run_or_a_failure() {
     let whole = "Plan. Pay 100";
     let expected = format!("{whole}\nbefore|{whole}\nPlan. Pay 9Pay 100 status 6\n{whole}\n");
     assert_eq!(with_worker("--backoff 10ms", program, lines), expected);
+}
+
+#[test]
+fn output_after_a_cursor_fails_if_a_later_step_has_repeated_its_first_attempt() {
+    let program = r#"case $TASK_STEP in
+        1) ringbolt job write 'Plan. '; ringbolt job suspend --for 1ms ;;
+        2) test -e paused && exec "$PROGRAM" job write 'Pay 100'
+            touch paused; ringbolt job write 'Pay 9'; ringbolt job pause 10ms ;;
+        esac"#;
+    let lines = r#"ringbolt task call work x --id a; ringbolt task output a --json >events
+        after() { ringbolt task output a --cursor $(sed -n "/$1/"'s/.*"cursor":"\([^"]*\)".*/\1/p' events); }
+        prints 6 'Pay 100*replaced' after 'Pay 9'
+        after Plan"#;
+    assert_eq!(with_worker("", program, lines), "Pay 100");
 }
 
 #[test]
