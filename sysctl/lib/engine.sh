@@ -58,6 +58,7 @@ verify_items() {
         ITEM_AFTER[index]=$REPLY
         ITEM_STATUS[index]=ok
         same_value "$locator" "$now" "$REPLY" || explain_difference "$index" "$now"
+        explain_outage "$index"
     done
 }
 
@@ -80,6 +81,21 @@ explain_difference() {
     esac
     if drifted "$locator" "$2"; then
         ITEM_NOTE[$1]="changed by someone else since apply, which left ${JOURNAL_LEFT["$locator"]}"
+    fi
+}
+
+# Replaces the note of item $1 if it is a queue's interrupt whose core or card is out of service.
+explain_outage() {
+    local card state=''
+    [[ ${ITEM_STATUS[$1]} == differs && ${ITEM_LOCATOR[$1]} == /proc/irq/* ]] || return 0
+    [[ ${ITEM_KEY[$1]} =~ ^irq:([^/]+)/ ]] || return 0
+    card=${BASH_REMATCH[1]}
+    read -r state 2>/dev/null <"$ROOT/sys/class/net/$card/operstate"
+    read_online
+    if [[ ${ITEM_VALUE[$1]} =~ ^[0-9]+$ && -z ${ONLINE[ITEM_VALUE[$1]]:-} ]]; then
+        ITEM_NOTE[$1]="core ${ITEM_VALUE[$1]} is offline: bring it back, or apply a plan without it"
+    elif [[ $state == down ]]; then
+        ITEM_NOTE[$1]="$card is down: apply its plan again when it is up"
     fi
 }
 

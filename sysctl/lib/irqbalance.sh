@@ -7,13 +7,14 @@
 
 # Adds a conflict for the irqbalance whose directory in /proc is $1, unless it leaves all plans alone.
 find_irqbalance_conflict() {
-    local irq numbers='' cure='' is_banned=1
+    local irq numbers='' cure='' is_banned=1 knows_drivers=1
     if ((${#PLAN_NICS[@]} == 0)); then
         add_conflict irqbalance "irqbalance is running and may move interrupts to the server's cores: \
 \"ringbolt-tune irq plan --nic NAME --isolate\" prints the settings that prevent it"
         return
     fi
     read_irqbalance "$1"
+    ! is_irqbalance_old || knows_drivers=0
     ((!NUMBERS_MAY_CHANGE)) || BANNED_IRQS=()
     read_interrupt_names
     survey_plans
@@ -36,22 +37,42 @@ find_irqbalance_conflict() {
 10 seconds: restart it with $cure, or stop it unless the card's vendor recommends it (AWS does, for ENA)"
 }
 
-# From irqbalance 1.9.1 on, --banmod matches a part of the name of a PCI device's driver. It matches the name
-# of the interrupt only for other devices.
-is_banned_by_name() {
-    local name
-    for name in "${BANNED_NAMES[@]}"; do
-        [[ ${PLANNED_DRIVER[$1]:-${INTERRUPT_NAME[$1]}} != *"$name"* ]] || return 0
+# Whether the installed irqbalance is older than 1.9.1. The program of the process is not asked, because any
+# user can give a process that name.
+is_irqbalance_old() {
+    local program
+    for program in "$ROOT"/usr/{sbin,bin}/irqbalance; do
+        [[ -x $program ]] || continue
+        [[ $("$program" --version 2>/dev/null) =~ version\ ([0-9]+)\.([0-9]+)\.([0-9]+) ]] || return 0
+        ((10#${BASH_REMATCH[1]} * 10000 + 10#${BASH_REMATCH[2]} * 100 + 10#${BASH_REMATCH[3]} < 10901))
+        return
     done
     return 1
 }
 
-# The options that ban all planned interrupts by their drivers. Returns 1 if one has no PCI driver.
+# Whether --banmod=$2 bans interrupt $1. From irqbalance 1.9.1 on, it matches a part of the name of a PCI
+# device's driver. Otherwise it matches the name of the interrupt.
+ban_matches() {
+    local driver=''
+    ((!knows_drivers)) || driver=${PLANNED_DRIVER[$1]}
+    [[ ${driver:-${INTERRUPT_NAME[$1]}} == *"$2"* ]]
+}
+
+is_banned_by_name() {
+    local name
+    for name in "${BANNED_NAMES[@]}"; do
+        ! ban_matches "$1" "$name" || return 0
+    done
+    return 1
+}
+
+# The options that ban all planned interrupts by their drivers. Returns 1 if one cannot be banned that way.
 bans_by_name() {
-    local driver
+    local irq driver
     REPLY=' '
-    for driver in "${PLANNED_DRIVER[@]}"; do
-        [[ -n $driver ]] || return 1
+    for irq in "${!PLANNED_DRIVER[@]}"; do
+        driver=${PLANNED_DRIVER[irq]}
+        [[ -n $driver ]] && ban_matches "$irq" "$driver" || return 1
         [[ $REPLY == *" --banmod=$driver "* ]] || REPLY+="--banmod=$driver "
     done
     REPLY=${REPLY# }

@@ -1,6 +1,7 @@
 //! `irq apply --isolate`, and what `verify` says about interrupts and irqbalance.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 
 use crate::fake::FakeHost;
 use crate::interrupts::multi_queue_host;
@@ -139,6 +140,20 @@ fn verify_sees_a_card_that_was_reset_or_is_gone() {
 }
 
 #[test]
+fn verify_blames_an_offline_core_or_a_card_that_is_down() {
+    let host = two_sockets(4);
+    host.tune("irq apply --nic eth2 --cores 4-7").expect(0);
+    host.put("sys/devices/system/cpu/online", "0-4,6-15");
+    host.put(&affinity_file(101), "0-4,6-15");
+    host.tune("verify").expect(1).says("core 5 is offline").never_says("someone else");
+    host.put("sys/devices/system/cpu/online", "0-15");
+    host.put("sys/class/net/eth2/operstate", "down");
+    host.tune("verify").expect(1).says("eth2 is down").never_says("someone else");
+    host.put("sys/class/net/eth2/operstate", "up");
+    host.tune("verify").expect(1).says("someone else");
+}
+
+#[test]
 fn verify_covers_the_interrupts_in_a_journal_without_plans() {
     let host = two_sockets(4);
     host.put("var/lib/ringbolt-tune/journal", include_str!("../fixtures/0.5.0/irq-journal").trim_end());
@@ -189,4 +204,24 @@ fn irqbalance_bans_a_pci_card_by_its_driver_and_another_card_by_its_interrupts()
     host.link("sys/devices/pci0000/0000:af:00.0/driver", "../../../bus/platform/drivers/mlx5_core");
     verify("--banmod=mlx5_core").expect(1).says("--banirq=100").never_says("--banmod");
     verify("--banmod=mlx5_comp").expect(0);
+}
+
+#[test]
+fn irqbalance_before_1_9_1_bans_no_card_by_its_driver() {
+    let host = two_sockets(4);
+    host.tune("irq apply --nic eth2 --cores 4-7").expect(0);
+    let verify = |version: &str, ban: &str| {
+        host.put("usr/sbin/irqbalance", &format!("#!/bin/sh\necho {version}"));
+        let program = host.path().join("usr/sbin/irqbalance");
+        fs::set_permissions(program, fs::Permissions::from_mode(0o755)).expect("it may be run");
+        run_irqbalance(&host, &[ban], &[]);
+        host.tune("verify --strict")
+    };
+    for old in ["irqbalance version 1.9.0", "unrecognized option"] {
+        verify(old, "--banmod=mlx5_core").expect(1).says("--banirq=100").never_says("--banmod");
+        verify(old, "--banmod=mlx5_comp").expect(0);
+    }
+    for new in ["irqbalance version 1.9.1", "irqbalance version 1.10.0"] {
+        verify(new, "--banmod=mlx5_core").expect(0);
+    }
 }
