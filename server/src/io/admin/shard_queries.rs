@@ -12,6 +12,8 @@ use tokio::time::sleep;
 /// The time allowed for a whole request, counted from the previous response, and again for reading the
 /// response.
 pub(super) const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
+/// A mesh under steady load is never idle, but has long passed on what it held this time ago.
+const MESH_TIME_MAX: Duration = Duration::from_secs(1);
 const ANSWER_POLL: Duration = Duration::from_millis(1);
 
 /// The response when a shard does not reply.
@@ -28,6 +30,16 @@ pub(super) async fn query_shard<T>(
     let (answer, answers) = mpsc::channel();
     state.query_sender.as_ref()?.query(shard, query(answer));
     await_reply(&answers).await
+}
+
+/// Waits until the shards have received what they have published to each other so far. After the first round
+/// of queries they have sent it all.
+pub(super) async fn await_mesh(state: &AdminState) {
+    let (deadline, shards) = (Instant::now() + MESH_TIME_MAX, 0..state.counters.len() as ShardId);
+    for shard in shards.clone().chain(shards) {
+        let ask = || query_shard(state, shard, |answer| ShardQuery::IsMeshIdle { answer });
+        while Instant::now() < deadline && ask().await == Some(false) {}
+    }
 }
 
 pub(super) async fn await_reply<T>(answers: &Receiver<T>) -> Option<T> {
