@@ -2,8 +2,9 @@
 
 use crate::host::{Order, shard_cpu_seconds};
 use crate::metrics::Metrics;
-use crate::workload::Workload;
+use crate::remote::Remote;
 use serde::{Deserialize, Serialize};
+use std::net::SocketAddr;
 use std::time::Instant;
 
 /// A shard limits the result if it works this much of the time, and this many times as much as the others.
@@ -28,9 +29,8 @@ pub(crate) enum Reading {
 
 impl Reading {
     /// Reads the metrics if their address is known, or else the threads of the server's process.
-    pub fn take(workload: &Workload, pid: Option<u32>) -> Result<Reading, String> {
-        let remote = &workload.remote;
-        let times = match (workload.admin, remote.link()?.zip(remote.pids.first())) {
+    pub fn take(admin: Option<SocketAddr>, remote: &Remote, pid: Option<u32>) -> Result<Reading, String> {
+        let times = match (admin, remote.link()?.zip(remote.pids.first())) {
             (Some(admin), _) => return remote.metrics(admin).map(Reading::Metrics),
             (None, Some((link, &pid))) => link.ask(&Order::ShardTimes(pid))?,
             (None, None) => pid.map(shard_cpu_seconds).unwrap_or_default(),

@@ -1,28 +1,18 @@
 //! Which builds made a figure. The demo build compiles quickly and runs slowly, so its figures are marked.
-//!
-//! A server of that build says so in its greeting. The parsers report each greeting to this module, so no
-//! command needs a connection of its own to ask for a server's build, name or version.
 
-use ringbolt_protocol::text;
+use crate::dialect::greetings::{SERVERS_OF_COMMAND, SERVERS_OF_RUN};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The build of this program.
 pub const OWN: &str = if ringbolt_commands::IS_DEMO_BUILD { DEMO } else { RELEASE };
 const DEMO: &str = "demo";
 const RELEASE: &str = "release";
 const UNKNOWN: &str = "unknown";
-/// What greetings can show. Among several servers, the latest entry counts.
+/// What greetings can show.
 const SERVER_BUILDS: [&str; 3] = [UNKNOWN, RELEASE, DEMO];
 const COMMENT_PREFIX: &str = "#[Builds: ";
-
-/// Indices into [`SERVER_BUILDS`].
-static SERVERS_OF_RUN: AtomicU8 = AtomicU8::new(0);
-static SERVERS_OF_COMMAND: AtomicU8 = AtomicU8::new(0);
-/// The name and the version of the server that has greeted first.
-static FIRST_GREETING: Mutex<Option<(String, String)>> = Mutex::new(None);
 
 /// Both are `unknown` in the files of 0.4.0 and earlier, and in those of other tools.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,7 +30,7 @@ impl Default for Builds {
 }
 
 impl Builds {
-    /// This program and the servers that it has reached since [`begin_run`].
+    /// This program and the servers that it has reached in this run.
     pub(crate) fn of_run() -> Builds {
         Builds::with(&SERVERS_OF_RUN)
     }
@@ -109,46 +99,5 @@ impl Builds {
 impl fmt::Display for Builds {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "generator {}, server {}", self.generator, self.server)
-    }
-}
-
-/// A process makes one run at a time, and the next may have another server.
-pub(crate) fn begin_run() {
-    SERVERS_OF_RUN.store(0, Ordering::Relaxed);
-}
-
-/// A run clears it before it connects to its first node.
-pub(crate) fn first_greeting() -> MutexGuard<'static, Option<(String, String)>> {
-    FIRST_GREETING.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Takes the JSON of a NATS `INFO`. Only the first is parsed, because the churn workload connects in a loop.
-#[cold]
-pub(crate) fn record_info(info: &[u8]) {
-    const MEMBER: &[u8] = br#""ringbolt":""#;
-    let rest = memchr::memmem::find(info, MEMBER).map(|start| &info[start + MEMBER.len()..]);
-    if let Some(version) = rest.and_then(|rest| rest.split(|&byte| byte == b'"').next()) {
-        record_version(version);
-    }
-    let parsed = || {
-        let info: serde_json::Value = serde_json::from_slice(info).ok()?;
-        let field = |name: &str| info[name].as_str().map(text::line);
-        field("server_name").zip(field("ringbolt").or_else(|| field("version")))
-    };
-    let mut first = first_greeting();
-    *first = first.take().or_else(parsed);
-}
-
-/// Takes a greeting in the native protocol.
-#[cold]
-pub(crate) fn record_welcome(name: &str, version: &str) {
-    record_version(version.as_bytes());
-    first_greeting().get_or_insert_with(|| (text::line(name), text::line(version)));
-}
-
-fn record_version(version: &[u8]) {
-    let is_demo = version.ends_with(b"+demo");
-    for servers in [&SERVERS_OF_RUN, &SERVERS_OF_COMMAND] {
-        servers.fetch_max(1 + u8::from(is_demo), Ordering::Relaxed);
     }
 }

@@ -380,7 +380,7 @@ pub(crate) fn command_line() -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::recorder::{Recorder, Window};
+    use crate::meter::{Recorder, Window};
 
     /// The warnings about a driver that had work in so many of 100 turns.
     fn warned(busy_turns: u64, lateness: u64) -> String {

@@ -4,9 +4,10 @@
 //! stands in where the process is unknown.
 
 use crate::balance::{Balance, Reading};
-use crate::builds::first_greeting;
+use crate::dialect::greetings::first_greeting;
 use crate::host::{Fingerprint, Order, ProcessUsage};
 use crate::launcher;
+use crate::remote::Remote;
 use crate::workload::Workload;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -25,7 +26,8 @@ pub struct ServerFacts {
 
 pub struct Observer<'w> {
     workload: &'w Workload,
-    pid: Option<u32>,
+    remote: &'w Remote,
+    pub(crate) pid: Option<u32>,
     shards: Option<Result<Reading, String>>,
     /// When the admin listener was read, and the usage that it reported.
     reported: Option<(Instant, ProcessUsage)>,
@@ -45,13 +47,14 @@ pub struct Observed {
 
 impl<'w> Observer<'w> {
     /// Call this before the load starts.
-    pub fn new(workload: &'w Workload, pid: Option<u32>) -> Observer<'w> {
-        Observer { workload, pid, shards: None, reported: None, began: Instant::now(), before: Vec::new() }
+    pub fn new(workload: &'w Workload, remote: &'w Remote, pid: Option<u32>) -> Observer<'w> {
+        let (began, before) = (Instant::now(), Vec::new());
+        Observer { workload, remote, pid, shards: None, reported: None, began, before }
     }
 
     /// Call this shortly before the measured part, so that the cost of reading is not the messages'.
     pub fn prepare(&mut self) {
-        let reading = Reading::take(self.workload, self.pid);
+        let reading = Reading::take(self.workload.admin, self.remote, self.pid);
         self.reported = self.reported_usage(&reading);
         self.shards = Some(reading);
     }
@@ -63,7 +66,7 @@ impl<'w> Observer<'w> {
     pub fn end(self) -> Observed {
         let mut nodes = self.before.iter().zip(self.usage()).map(|(before, after)| before.zip(after));
         let (server, other_nodes) = (nodes.next().flatten(), nodes.flatten().collect());
-        let reading = Reading::take(self.workload, self.pid);
+        let reading = Reading::take(self.workload.admin, self.remote, self.pid);
         let reported = self.reported.zip(self.reported_usage(&reading));
         let shards = self.shards.as_ref().map_or(Ok(None), |before| reading?.since(before.as_ref()?));
         // The listener of another server fails the reading of the shards.
@@ -77,7 +80,7 @@ impl<'w> Observer<'w> {
     }
 
     fn usage(&self) -> Vec<Option<ProcessUsage>> {
-        let remote = &self.workload.remote;
+        let remote = self.remote;
         if let Ok(Some(link)) = remote.link() {
             return link.ask(&Order::Usage(remote.pids.clone())).unwrap_or_default();
         }
@@ -102,13 +105,13 @@ impl<'w> Observer<'w> {
     }
 
     fn varz(&self) -> Option<Value> {
-        let remote = &self.workload.remote;
+        let remote = self.remote;
         let page = remote.admin.get(self.workload.admin?, "/varz", remote.link().ok()?.as_deref()).ok()?;
         serde_json::from_str(&page).ok()
     }
 
     fn facts(&self, is_admin_right: bool) -> Option<ServerFacts> {
-        let remote = &self.workload.remote;
+        let remote = self.remote;
         let address = remote.address.as_ref()?;
         // Without a known process, a local address may be a tunnel.
         let has_process = self.before.first().is_some_and(Option::is_some);

@@ -3,74 +3,16 @@
 //! The reporter asks the drivers for the percentiles of an interval by its number, and waits for them. If it
 //! only read their latest, a driver that is idle or late would make it repeat one interval and skip the next.
 
-use crate::engine::recorder::Recorder;
-use crate::histogram::quantile;
+use crate::meter::Progress;
 use crate::output::{grouped, time};
 use crate::words::tell;
 use crate::workload::Workload;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::io::IsTerminal;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
-
-/// One driver's progress, on cache lines of its own.
-#[derive(Debug, Default)]
-#[repr(align(128))]
-pub struct Progress {
-    pub sent: AtomicU64,
-    pub expected: AtomicU64,
-    pub delivered: AtomicU64,
-    pub disconnects: AtomicU64,
-    /// The interval that the reporter has asked for, counted from 1.
-    asked: AtomicU64,
-    /// The interval of the percentiles below, in nanoseconds; they are 0 if nothing was measured.
-    answered: AtomicU64,
-    p50: AtomicU64,
-    p99: AtomicU64,
-}
-
-impl Progress {
-    /// A driver calls this every millisecond or so, also while it is idle.
-    pub fn tell(&self, recorder: &Recorder) {
-        self.sent.store(recorder.counts.sent, Ordering::Relaxed);
-        self.expected.store(recorder.counts.expected, Ordering::Relaxed);
-        self.delivered.store(recorder.counts.delivered, Ordering::Relaxed);
-        self.disconnects.store(recorder.counts.disconnects, Ordering::Relaxed);
-        self.answer(recorder, self.asked.load(Ordering::Relaxed));
-    }
-
-    /// A driver that ends at `now` leaves the answer for its last interval.
-    pub fn finish(&self, recorder: &Recorder, now: u64) {
-        let window = recorder.window;
-        self.answer(recorder, now.min(window.stop - 1).saturating_sub(window.start) / window.interval + 1);
-    }
-
-    /// Reading percentiles costs some microseconds, so it happens once per interval.
-    fn answer(&self, recorder: &Recorder, interval: u64) {
-        if interval <= self.answered.load(Ordering::Relaxed) {
-            return;
-        }
-        let slice = recorder.slices.get(interval as usize - 1);
-        for (into, share) in [(&self.p50, 0.5), (&self.p99, 0.99)] {
-            let nanos = slice.and_then(|slice| quantile(&slice.times.response, share));
-            into.store(nanos.unwrap_or(0), Ordering::Relaxed);
-        }
-        self.answered.store(interval, Ordering::Release);
-    }
-
-    /// The p50 and p99 of an interval, or zeros if the driver does not have them in time.
-    fn percentiles(&self, interval: u64, deadline: Instant) -> (u64, u64) {
-        while self.answered.load(Ordering::Acquire) < interval && Instant::now() < deadline {
-            std::thread::sleep(Duration::from_micros(500));
-        }
-        if self.answered.load(Ordering::Acquire) != interval {
-            return (0, 0);
-        }
-        (self.p50.load(Ordering::Relaxed), self.p99.load(Ordering::Relaxed))
-    }
-}
 
 #[derive(Debug, Default)]
 pub struct Reporter {

@@ -22,7 +22,7 @@ impl Trial {
         let others = self.workload.other_nodes.iter().map(|node| node.address.clone());
         let addresses: Vec<Address> = [address.clone()].into_iter().chain(others).collect();
         let given = self.pids(self.server.pid);
-        let pids = match self.workload.remote.link()? {
+        let pids = match self.remote.link()? {
             Some(link) => {
                 let addresses = addresses.iter().map(Address::to_string).collect();
                 let pids: Vec<u32> = link.ask(&Order::Attach { addresses, pids: given })?;
@@ -48,7 +48,7 @@ impl Trial {
     }
 
     fn start(&mut self) -> Result<Reached, String> {
-        if self.workload.remote.via.is_some() {
+        if self.remote.via.is_some() {
             self.server.require_login(self.workload.dialect, &mut self.workload.transport);
         }
         let launches = self.server.launches(self.workload.dialect, &self.workload.transport)?;
@@ -77,7 +77,7 @@ impl Trial {
     }
 
     fn start_node(&self, launch: Launch) -> Result<ServerProcess, String> {
-        let remote = &self.workload.remote;
+        let remote = &self.remote;
         let Some(link) = remote.link()? else { return ServerProcess::start(&launch) };
         let ip = match remote.via.as_ref().and_then(|via| via.ip) {
             Some(ip) => ip,
@@ -92,14 +92,14 @@ impl Trial {
 
     /// Makes these the processes that a run measures. Returns them if they belong to this host.
     fn measure_processes(&mut self, address: &Address, pids: Vec<u32>) -> Result<Vec<u32>, String> {
-        let remote = &mut self.workload.remote;
+        let remote = &mut self.remote;
         (remote.address, remote.pids) = (Some(address.clone()), pids.clone());
         Ok(if remote.link()?.is_none_or(|link| link.shares_processes()) { pids } else { Vec::new() })
     }
 
     /// The cores that the server serves from, on its own host. A running server must have been reached.
     pub(crate) fn server_cores(&self) -> Result<Vec<usize>, String> {
-        let remote = &self.workload.remote;
+        let remote = &self.remote;
         match (&self.server.address, remote.link()?) {
             (None, _) => parse_cores(&self.server.cores),
             (_, Some(link)) => link.ask(&Order::Cores(remote.pids.clone())),

@@ -13,6 +13,7 @@ use std::io;
 use std::path::Path;
 
 pub use crate::encoding::{decode, encode};
+pub use crate::meter::{Counts, MemberCounts};
 
 /// Version of the JSON layout; readers refuse later ones.
 pub const SCHEMA_VERSION: u32 = 1;
@@ -105,24 +106,6 @@ pub struct WorkloadSummary {
     pub driver_cores: Vec<usize>,
 }
 
-/// Messages, over the whole run including warm-up.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Counts {
-    pub sent: u64,
-    /// Deliveries that `sent` should have caused.
-    pub expected: u64,
-    pub delivered: u64,
-    pub lost: u64,
-    pub duplicated: u64,
-    pub reordered: u64,
-    pub corrupted: u64,
-    pub refused: u64,
-    pub disconnects: u64,
-    /// Latencies too long for the histogram, and receipts before their send.
-    pub overflow: u64,
-    pub negative: u64,
-}
-
 /// Over the measured part.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Rates {
@@ -175,20 +158,6 @@ pub struct Lane {
     pub done: Option<String>,
 }
 
-/// What the members of a group that acknowledges did, over the whole run.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MemberCounts {
-    pub acknowledged: u64,
-    /// By `-NAK`.
-    pub refused: u64,
-    /// On purpose.
-    pub unanswered: u64,
-    /// Keys that messages had; 0: none.
-    pub keys: u32,
-    /// Messages that came to another member than the one before of their key.
-    pub moved: u64,
-}
-
 /// A slice of the measured part.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Interval {
@@ -223,20 +192,6 @@ pub struct ServerUsage {
     pub cpu_nanos_per_message: f64,
     pub resident_bytes: u64,
     pub resident_bytes_growth: i64,
-}
-
-/// Adds the named fields of one record to those of another.
-macro_rules! add {
-    ($into:expr, $from:expr, $($field:ident)*) => { $($into.$field += $from.$field;)* };
-}
-pub(crate) use add;
-
-impl Counts {
-    /// Adds those of another driver or generator.
-    pub(crate) fn add(&mut self, other: &Counts) {
-        add!(self, other, sent expected delivered lost duplicated reordered corrupted refused disconnects);
-        add!(self, other, overflow negative);
-    }
 }
 
 impl Histograms {

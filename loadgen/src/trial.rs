@@ -1,15 +1,18 @@
 //! One run: which server is driven, with what workload, and what it must hold.
 
 use crate::check::{DURATION_MAX, check};
-use crate::dialect::Dialect;
+use crate::dialect::{Dialect, greetings};
 use crate::judge::{check_targets, judge};
 use crate::launcher::{Program, Reached, ServerPlan};
+use crate::observer::Observer;
 use crate::progress::Reporter;
+use crate::remote::Remote;
 use crate::result::RunResult;
 use crate::targets::Target;
 use crate::tasks::Tenure;
 use crate::workload::{Pacing, Ramp, Workload};
-use crate::{builds, cores, engine, find_max, streams, tasks};
+use crate::{cores, engine, find_max, streams, tasks};
+use ringbolt_driver::messages::own_prefix;
 use std::time::Duration;
 
 /// What a run sends. The workload has what all kinds share: the connections, the schedule and the times.
@@ -24,6 +27,7 @@ pub enum Job {
 pub struct Trial {
     pub job: Job,
     pub server: ServerPlan,
+    pub remote: Remote,
     pub workload: Workload,
     pub targets: Vec<Target>,
     /// The response P99 to hold.
@@ -37,8 +41,8 @@ pub struct Trial {
 impl Trial {
     /// A single run without targets, whose drivers stay on their cores.
     pub(crate) fn new(job: Job, server: ServerPlan, workload: Workload) -> Trial {
-        let (targets, slo) = (Vec::new(), None);
-        Trial { job, server, workload, targets, slo, find_max: false, has_default_cores: false }
+        let (remote, targets, slo) = (Remote::default(), Vec::new(), None);
+        Trial { job, server, remote, workload, targets, slo, find_max: false, has_default_cores: false }
     }
 
     /// The same load under another name, on this program if the trial starts its server.
@@ -101,7 +105,7 @@ impl Trial {
 
     /// Whether the generator starts the server on its own host, and so knows its disk.
     pub(crate) fn starts_server_here(&self) -> bool {
-        self.server.address.is_none() && self.workload.remote.via.is_none()
+        self.server.address.is_none() && self.remote.via.is_none()
     }
 
     /// Against a server that runs, and may serve further runs.
@@ -117,17 +121,18 @@ impl Trial {
         reporter: &mut Reporter,
     ) -> Result<RunResult, String> {
         self.check()?;
-        *builds::first_greeting() = None;
+        *greetings::first_greeting() = None;
         let (address, pid) = (servers.address(), servers.pid());
-        let workload = &Workload { prefix: engine::own_prefix(&self.workload), ..self.workload.clone() };
+        let workload = &Workload { prefix: own_prefix(&self.workload), ..self.workload.clone() };
         let is_shared = self.server.address.is_some();
         let strangers = if is_shared { engine::find_strangers(workload, address)? } else { None };
         let tenure = if is_shared { Tenure::Shared } else { own };
         let sharing = cores::sharing(&self.pids(pid), &workload.driver_cores);
+        let observer = Observer::new(workload, &self.remote, pid);
         let mut run = match &self.job {
-            Job::Messages => judge(workload, address, &engine::run(workload, address, pid, reporter)?),
-            Job::Streams(plan) => streams::measure(plan, workload, is_shared, address, pid, reporter)?,
-            Job::Tasks(plan) => tasks::measure(plan, workload, tenure, address, pid, reporter)?,
+            Job::Messages => judge(workload, address, &engine::run(workload, address, observer, reporter)?),
+            Job::Streams(plan) => streams::measure(plan, workload, is_shared, address, observer, reporter)?,
+            Job::Tasks(plan) => tasks::measure(plan, workload, tenure, address, observer, reporter)?,
         };
         run.verdict.warnings.splice(..0, strangers.into_iter().chain(sharing));
         self.check_targets(&mut run);

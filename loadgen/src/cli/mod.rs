@@ -9,6 +9,7 @@ mod demo;
 mod fleet;
 mod given;
 mod io;
+mod limit;
 mod pairs;
 mod peers;
 mod phases;
@@ -127,7 +128,7 @@ enum Sub {
     /// a job's scheduled publish time to the start of work. The run fails if a job is lost or repeated.
     Tasks(tasks::TasksArgs),
     /// Run the baseline relay, which only copies bytes
-    Limit(crate::limit::Plan),
+    Limit(limit::Plan),
     /// Print a shell completion script
     Completions {
         /// Shell to generate the script for
@@ -192,7 +193,7 @@ pub fn main() -> ExitCode {
         Some(Sub::Fleet(args)) => args.run(),
         Some(Sub::Demo(args)) => args.run(),
         Some(Sub::Crowd(args)) => crate::crowd::run(&args.plan, &args.trial()?),
-        Some(Sub::Limit(plan)) => crate::limit::run(plan),
+        Some(Sub::Limit(plan)) => limit::run(plan),
         Some(Sub::Peers(args)) => args.run(),
         Some(Sub::Streams(args)) => args.run(),
         Some(Sub::StreamsCapacity(args)) => capacity::run(&args.plan, &args.common.site()?),

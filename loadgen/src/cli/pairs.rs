@@ -62,7 +62,7 @@ impl Pairs {
 
     /// Tunes the server's host for the second side. Returns how many of its settings that changes.
     pub fn tune(&mut self, mut tuning: Tuning) -> Result<usize, String> {
-        let (trial, remote) = (&self.sides[1], &self.sides[1].workload.remote);
+        let (trial, remote) = (&self.sides[1], &self.sides[1].remote);
         // Even a local address may lead through a tunnel, so only the process shows the server's host.
         if let (Some(address), []) = (&trial.server.address, &remote.pids[..]) {
             return Err(match remote.via {

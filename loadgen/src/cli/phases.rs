@@ -102,7 +102,7 @@ fn measure(
     if let [Member { trial, .. }] = &mut loads[..] {
         // A started server has the certificates that were generated for the first phase.
         trial.workload.transport = first.workload.transport.clone();
-        (trial.workload.remote, trial.workload.admin) = (first.workload.remote.clone(), first.workload.admin);
+        (trial.remote, trial.workload.admin) = (first.remote.clone(), first.workload.admin);
         return Ok(vec![trial.measure_at(server, reporter)?]);
     }
     let mut runs = fleet::measure(&loads, server, reporter)?;

@@ -3,7 +3,7 @@
 use crate::files::read_file;
 use crate::metrics::AdminAccess;
 use crate::remote::Via;
-use crate::transport::{Tls, Transport};
+use crate::transport::Transport;
 use crate::trial::Trial;
 use ringbolt_protocol::text_file;
 use std::net::{IpAddr, ToSocketAddrs};
@@ -43,7 +43,7 @@ impl RemoteArgs {
             if trial.server.unix && trial.server.address.is_none() {
                 return Err("--unix and --shm do not reach another host: remove --server-via".to_owned());
             }
-            trial.workload.remote.via = Some(Arc::new(Via::new(prefix, self.server_ip)));
+            trial.remote.via = Some(Arc::new(Via::new(prefix, self.server_ip)));
         }
         let Some(url) = &self.admin else { return Ok(trial) };
         let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
@@ -53,13 +53,13 @@ impl RemoteArgs {
         let name = host.rsplit_once(':').map_or(host, |(name, _)| name).trim_matches(['[', ']']);
         let tls = match (scheme, &self.admin_ca) {
             ("" | "http", None) => None,
-            ("" | "https", Some(ca)) => Some(Tls::new(name, Some(ca), None)?),
+            ("" | "https", Some(ca)) => Some(crate::secrets::tls(name, Some(ca), None)?),
             ("https", None) => {
                 Some(trial.workload.transport.tls.clone().ok_or("--admin with https needs --admin-ca")?)
             }
             _ => return Err(format!("--admin cannot use {scheme}:// here: write https://{host}")),
         };
-        trial.workload.remote.admin = AdminAccess {
+        trial.remote.admin = AdminAccess {
             transport: Transport { tls, host: host.to_owned(), ..Transport::default() },
             token: self
                 .admin_token_file

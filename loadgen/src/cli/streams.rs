@@ -6,10 +6,11 @@ use super::shared::{SharedArgs, StoreArgs, for_stores};
 use super::transport::Protocol;
 use crate::parse::{name_of, parse_time};
 use crate::streams::Operation::{BatchFast, KvGet, KvPut, KvWatch, Replay, StreamConsume, StreamPublish};
-use crate::streams::{self, Get, Plan, Site};
+use crate::streams::{self, Plan, Site};
 use crate::trial::{Job, Trial};
 use crate::workload::{Pacing, Sizes, Workload};
 use clap::{Args, Parser, value_parser};
+use ringbolt_driver::streams::Get;
 use std::process::ExitCode;
 use std::time::Duration;
 

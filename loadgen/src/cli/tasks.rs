@@ -8,10 +8,11 @@ use crate::cores;
 use crate::launcher::{ServerPlan, Storage};
 use crate::parse::{parse_cores, parse_share, parse_time};
 use crate::tasks::Operation::{Calls, Mixed, Output, Results, Suspended, Viewing, Waiting};
-use crate::tasks::{self, Plan, Queue};
+use crate::tasks::{self, Plan};
 use crate::trial::{Job, Trial};
 use crate::workload::{Pacing, Ramp, Sizes, Workload};
 use clap::{Parser, value_parser};
+use ringbolt_driver::tasks::{jobs::Queue, suspended};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -120,7 +121,7 @@ impl TasksArgs {
         match plan.workload {
             Output => Pacing::Closed { window: plan.tasks() as u32 },
             Viewing => Pacing::Closed { window: 1 },
-            Suspended => Pacing::Closed { window: tasks::SUSPENDING_MAX as u32 },
+            Suspended => Pacing::Closed { window: suspended::WINDOW as u32 },
             Mixed if self.window.is_none() => at_random(MIXED_RATE),
             Waiting => at_random(self.load.unwrap_or(0.8) * plan.capacity() * drivers as f64),
             _ => Pacing::Closed { window: self.window.unwrap_or(4096) },

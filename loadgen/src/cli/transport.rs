@@ -1,7 +1,8 @@
 //! The flags that select the protocol and the transport.
 
 use crate::dialect::Dialect;
-use crate::transport::{Credentials, Tls, Transport};
+use crate::secrets;
+use crate::transport::{Credentials, Transport};
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
@@ -103,11 +104,11 @@ impl SecurityArgs {
         let own = self.cert.as_deref().zip(self.key.as_deref());
         let is_secured = self.tls || own.is_some() || self.tls_first || protocol.needs_tls;
         let mut tls = match (&self.ca, address) {
-            (Some(ca), _) => Some(Tls::new(name, Some(ca), own)?),
+            (Some(ca), _) => Some(secrets::tls(name, Some(ca), own)?),
             (None, _) if !is_secured => None,
-            (None, Some(_)) => Some(Tls::new(name, None, own)?),
+            (None, Some(_)) => Some(secrets::tls(name, None, own)?),
             (None, None) if own.is_some() => return Err("--cert requires --address or --ca".to_owned()),
-            (None, None) => Some(Tls::for_own_server()?),
+            (None, None) => Some(secrets::own_tls()?),
         };
         tls.iter_mut().for_each(|tls| tls.first = self.tls_first);
         Ok(Transport {
@@ -127,7 +128,7 @@ impl SecurityArgs {
                 Credentials { user, password: password.unwrap_or_default(), ..Credentials::default() }
             }
             (_, Some(token), _) => Credentials { token, ..Credentials::default() },
-            (.., Some(path)) => Credentials::read(path)?,
+            (.., Some(path)) => secrets::credentials(path)?,
             _ => return Ok(None),
         };
         if !matches!(dialect, Dialect::Native | Dialect::Nats) {

@@ -1,11 +1,9 @@
 //! Runs a workload on a pinned thread for each of its cores, and merges what those have measured.
 
-use super::meter::Meter;
-use super::recorder::{Recorder, Window};
-use super::shared::{ABORTED, Shared};
 use super::supervisor::{Outcome, supervise};
 use crate::client::Client;
 use crate::interrupts;
+use crate::meter::{ABORTED, Meter, Recorder, Shared, Window};
 use crate::observer::Observer;
 use crate::outage::Timeline;
 use crate::progress::Reporter;
@@ -38,11 +36,11 @@ pub struct Stage<'w> {
 pub(crate) fn run_drivers<T: Send>(
     workload: &Workload,
     counts_answers: bool,
-    server_pid: Option<u32>,
+    observer: Observer<'_>,
     reporter: &mut Reporter,
     drive: impl Fn(&mut Stage<'_>) -> Result<T, String> + Sync,
 ) -> Result<(Outcome, Vec<T>), String> {
-    crate::builds::begin_run();
+    crate::dialect::greetings::begin_run();
     let (shared, drive) = (Arc::new(Shared::new(workload.driver_cores.len())), &drive);
     let window =
         Window::of(if counts_answers { Duration::ZERO } else { workload.warm_up }, workload.duration);
@@ -68,7 +66,6 @@ pub(crate) fn run_drivers<T: Send>(
         if !shared.stop.load(Ordering::Relaxed) {
             reporter.connected();
         }
-        let observer = Observer::new(workload, server_pid);
         let outcome = supervise(workload, &shared, (window, awaits_drivers), observer, reporter);
         shared.observed.get_or_init(|| ());
         let ended =

@@ -4,10 +4,10 @@
 //! the server allows an address. The probe tries it once. It also looks for other clients with a wildcard
 //! over the run's subjects, whose effects would pass for faults of the server.
 
-use super::scene::is_durable;
 use crate::client::{Client, Endpoint, PATIENCE, SILENT};
 use crate::dialect::Dialect;
 use crate::workload::{Kind, Workload};
+use ringbolt_driver::messages::is_durable;
 use ringbolt_ring::Address;
 use serde_json::Value;
 use std::time::Duration;

@@ -3,10 +3,9 @@
 //! The threads that make the load must not wait for /proc or for an admin listener, so the calling thread
 //! does that. Every kind of run goes through here, which gives all of them the same intervals and facts.
 
-use super::recorder::{Recorder, Window};
-use super::shared::{ABORTED, Shared};
 use crate::host::{Activity, ProcessUsage};
 use crate::interrupts;
+use crate::meter::{ABORTED, Recorder, Shared, Window};
 use crate::observer::{Observed, Observer};
 use crate::progress::Reporter;
 use crate::workload::Workload;

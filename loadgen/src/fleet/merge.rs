@@ -2,7 +2,8 @@
 
 use crate::builds::Builds;
 use crate::encoding::sum;
-use crate::result::{Histograms, RunResult, Verdict, add, encode};
+use crate::result::{Histograms, RunResult, Verdict, encode};
+use ringbolt_driver::add;
 use std::io;
 
 /// The host and the server's usage are those that the first run saw.

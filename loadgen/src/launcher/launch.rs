@@ -3,7 +3,6 @@
 use super::program::{Program, find_ringbolt};
 use crate::dialect::Dialect;
 use crate::parse::{io_choice, parse_cores};
-use crate::production;
 use crate::transport::Transport;
 use ringbolt_ring::{Address, Backend};
 use serde::{Deserialize, Serialize};
@@ -15,6 +14,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 use tempfile::NamedTempFile;
 
+const PRODUCTION_CONFIG: &str = include_str!("../../workloads/production.conf");
 const ANY_LOCAL_PORT: &str = "127.0.0.1:0";
 const CONNECT_TIME_MAX: Duration = Duration::from_millis(200);
 const CLUSTER_NAME: &str = "tasks";
@@ -206,7 +206,7 @@ impl Launch {
     ) -> Result<(Command, Listener), String> {
         let (mut command, name) = (self.command(program), self.ringbolt_listener()?);
         if self.production {
-            command.args(["nats", "-c"]).arg(write_file(files, production::CONFIG)?);
+            command.args(["nats", "-c"]).arg(write_file(files, PRODUCTION_CONFIG)?);
             // In this mode `--log` names a file, and every start would warn of the plain passwords.
             command.env("RINGBOLT_LOG", "error");
         } else if !self.ip.is_loopback() || self.token.is_some() {
@@ -311,7 +311,7 @@ impl Launch {
             text += &format!("server_name: node{node}\ncluster {{ {block} }}\n");
         }
         if self.production {
-            text += production::CONFIG;
+            text += PRODUCTION_CONFIG;
         }
         Ok(text)
     }

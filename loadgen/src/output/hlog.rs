@@ -5,8 +5,8 @@
 //! format wants.
 
 use super::header::Header;
-use crate::engine::recorder::GAP_NANOS_MIN;
 use crate::histogram::new_histogram;
+use crate::meter::GAP_NANOS_MIN;
 use crate::result::{Interval, RunResult, TAGS, decode, encode};
 use hdrhistogram::Histogram;
 use std::fmt::Write;

@@ -2,17 +2,13 @@
 //! and verifies every message.
 
 use super::cgroup::Cgroup;
-use super::consume::read_back;
-use super::get::Getter;
-use super::plan::Get;
-use super::publish::{Publisher, fill};
 use super::site::{Site, conclude, timed, usage};
-use super::store::{Keys, Store};
 use crate::client::Client;
 use crate::launcher::ServerProcess;
 use crate::parse::parse_count;
 use crate::words::say;
 use clap::{Args, value_parser};
+use ringbolt_driver::streams::{Get, Getter, Keys, Publisher, Store, fill, read_back};
 use std::process::ExitCode;
 use std::time::Instant;
 use tempfile::NamedTempFile;

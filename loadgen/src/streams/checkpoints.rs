@@ -1,10 +1,10 @@
 //! Synchronous publishes during ringbolt's checkpoints and outside them, told apart by its metrics.
 
-use super::publish::Publisher;
 use crate::client::Client;
 use crate::histogram::{new_histogram, quantile};
 use crate::metrics::Metrics;
 use hdrhistogram::Histogram;
+use ringbolt_driver::streams::Publisher;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 

@@ -1,16 +1,14 @@
 //! Rounds of load, `kill -9` and restart on one store: what the server promised must hold afterwards.
 
 use super::checkpoints;
-use super::consume::{Puller, numbers, read_back};
 use super::plan::Plan;
-use super::publish::Publisher;
 use super::site::{Site, conclude};
-use super::store::Store;
 use crate::client::{ACKED, Client, Endpoint, Load, PATIENCE, STORED, Session, token, unexpected};
 use crate::dialect::Message;
 use crate::launcher::ServerProcess;
 use crate::words::say;
 use crate::workload::{Pacing, Workload};
+use ringbolt_driver::streams::{Publisher, Puller, Store, numbers, read_back};
 use serde_json::json;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -59,7 +57,7 @@ pub fn crash(
     rounds: u32,
 ) -> Result<ExitCode, String> {
     let Pacing::Closed { window } = workload.pacing else { unreachable!("--crash-after excludes --rate") };
-    let (stores, mut server) = (Store::all(plan, workload), site.start(Vec::new())?);
+    let (stores, mut server) = (plan.stores(workload), site.start(Vec::new())?);
     let mut ledgers: Vec<Ledger> = stores.iter().map(|_| Ledger::default()).collect();
     let (sizes, began) = ((window.into(), plan.batch), Instant::now());
     let lived = (0..=rounds).try_fold(0, |checkpoints, round| {

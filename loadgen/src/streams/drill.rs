@@ -4,10 +4,9 @@
 //! which drops late answers, and asks each stream where it ends. That also shows the loss that matters most:
 //! a message that was acknowledged and is gone.
 
-use super::consume::read_one;
-use super::store::{Keys, Resume};
 use crate::client::{Client, DRILL_PATIENCE, Endpoint, REFUSED};
 use crate::interrupts;
+use ringbolt_driver::streams::{Keys, Resume, read_one};
 use std::time::Duration;
 
 /// A request to a lost leader gets no answer, and waiting for it would lengthen the outage.

@@ -2,23 +2,22 @@
 //!
 //! Each driver has a connection and streams of its own, because a stream's checks need a single writer.
 
-use super::batches::BatchPublisher;
 use super::checkpoints::Checkpoints;
-use super::consume::{Passes, Reader, Watch};
 use super::drill::survive;
-use super::get::Getter;
-use super::plan::{Consumer, Get, Operation, Plan};
-use super::publish::{Publisher, fill};
-use super::store::{Resume, Store};
+use super::plan::{Operation, Plan};
 use crate::client::{Client, Endpoint, Load, Waiting};
 use crate::engine::{Leftovers, Stage, run_drivers};
 use crate::judge::judge_load;
+use crate::observer::Observer;
 use crate::parse::name_of;
 use crate::progress::Reporter;
 use crate::result::{Particulars, RunResult};
 use crate::workload::{Pacing, Workload};
+use ringbolt_driver::streams::{
+    BatchPublisher, Consumer, Get, Getter, Passes, Publisher, Reader, Resume, Store, Watch, fill,
+};
 use ringbolt_ring::Address;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 /// An open loop stops sending while so many requests are unanswered. Their delay still counts.
@@ -30,12 +29,12 @@ pub(crate) fn measure(
     workload: &Workload,
     is_shared: bool,
     address: &Address,
-    pid: Option<u32>,
+    observer: Observer<'_>,
     reporter: &mut Reporter,
 ) -> Result<RunResult, String> {
     let drivers = workload.driver_cores.len();
     let plan = &Plan { streams: plan.streams.max(drivers as u16), ..plan.clone() };
-    let (nodes, all) = (Endpoint::all(workload, address), Store::all(plan, workload));
+    let (nodes, all) = (Endpoint::all(workload, address), plan.stores(workload));
     let drive = |stage: &mut Stage<'_>| {
         let stores = &all[stage.number * all.len() / drivers..(stage.number + 1) * all.len() / drivers];
         let mut client = Client::connect_to_shard(&nodes, plan.shard)?;
@@ -43,7 +42,7 @@ pub(crate) fn measure(
         let mut leftovers = Leftovers::new(&nodes, is_shared, names, None);
         stores.iter().try_for_each(|store| store.create(&mut client))?;
         if let Some(node) = &plan.leader {
-            stores.iter().try_for_each(|store| store.move_leader(&mut client, node))?;
+            stores.iter().try_for_each(|store| move_leader(store, &mut client, node))?;
         }
         let share = stores.len() as f64 / all.len() as f64;
         let mut run = Run { plan, workload, nodes: &nodes, stage, share, client, checkpoints: None };
@@ -51,7 +50,7 @@ pub(crate) fn measure(
         drop(run);
         Ok(([fault, leftovers.remove()], checkpoints))
     };
-    let (outcome, mut found) = run_drivers(workload, true, pid, reporter, drive)?;
+    let (outcome, mut found) = run_drivers(workload, true, observer, reporter, drive)?;
     let checkpoints = found[0].1.take();
     let faults = found.into_iter().flat_map(|(faults, _)| faults).flatten().collect();
     let batch = match (plan.workload, plan.get) {
@@ -165,7 +164,9 @@ impl Run<'_, '_> {
         self.stage.share = self.share / batch as f64;
         self.stage.rehearse(&mut self.client, warm_up);
         self.client.run(load, warm_up)?;
-        self.measured(|client, time| survive(client, load, nodes, time, Client::run))
+        self.measured(|client, time| {
+            survive(client, load, nodes, time, |client, load, left| client.run(load, left))
+        })
     }
 
     fn measured<T>(
@@ -179,4 +180,21 @@ impl Run<'_, '_> {
         self.stage.end(&mut self.client);
         result
     }
+}
+
+fn move_leader(store: &Store, client: &mut Client, node: &str) -> Result<(), String> {
+    let mut step_down = Ok(Value::Null);
+    for _ in 0..20 {
+        let info = client.api(&format!("STREAM.INFO.{}", store.name), &Value::Null)?;
+        match info["cluster"]["leader"].as_str() {
+            Some(leader) if leader == node => return Ok(()),
+            Some(_) => {
+                let request = json!({ "placement": { "preferred": node } });
+                step_down = client.api(&format!("STREAM.LEADER.STEPDOWN.{}", store.name), &request);
+            }
+            None => {}
+        }
+        std::thread::sleep(Duration::from_millis(250));
+    }
+    step_down.and(Err(format!("--leader: {node} did not become the leader of {}", store.name)))
 }

@@ -2,7 +2,9 @@
 
 use crate::client::Shard;
 use crate::parse::parse_count;
+use crate::workload::Workload;
 use clap::{Args, ValueEnum, value_parser};
+use ringbolt_driver::streams::{Consumer, Get, Keys, Store};
 
 /// The default of `--batch` in the workloads that read.
 const READ_BATCHES: [(&str, &str, &str); 3] =
@@ -63,6 +65,24 @@ impl Plan {
         matches!(self.workload, Operation::StreamConsume | Operation::Replay)
     }
 
+    /// The streams or buckets of a run.
+    pub(super) fn stores(&self, workload: &Workload) -> Vec<Store> {
+        let permission = match self.workload {
+            Operation::BatchAtomic => Some("allow_atomic"),
+            Operation::BatchFast => Some("allow_batched"),
+            _ => None,
+        };
+        let (keys, payload_bytes) =
+            (self.bucket_keys().map_or(Keys::None, Keys::Cycle), workload.payload.largest());
+        let store = |place| {
+            let mut store = Store::below(&workload.prefix, place, keys, payload_bytes);
+            (store.replicas, store.permission) = (self.replicas, permission);
+            (store.subjects, store.has_ids) = (self.subjects, self.message_ids);
+            store
+        };
+        (0..self.streams).map(store).collect()
+    }
+
     /// What tells two runs of one workload apart, besides their schedule and payload.
     pub(super) fn options(&self) -> String {
         let Plan { streams, replicas, subjects, batch, messages, consumer, get, .. } = self;
@@ -97,20 +117,4 @@ pub enum Operation {
     KvGet,
     /// Put values and wait for a watcher to receive them
     KvWatch,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-pub enum Consumer {
-    Pull,
-    #[value(name = "pull-no-ack")]
-    PullWithoutAck,
-    Push,
-    Ordered,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-pub enum Get {
-    Key,
-    Batch,
-    MultiLast,
 }

@@ -1,18 +1,14 @@
 //! `ringbolt-loadgen streams-scale`: what many keys, many consumers and many deletes cost.
 
 use super::bound::Bound;
-use super::consume::read_back;
-use super::get::Getter;
-use super::plan::Get;
-use super::publish::{Publisher, fill};
 use super::site::{Site, timed, usage};
-use super::store::{Keys, Store};
 use crate::client::{Client, Endpoint, Waiting};
 use crate::compare::median;
 use crate::launcher::ServerProcess;
 use crate::output::summary;
 use crate::parse::parse_count;
 use crate::words::{say, verdict};
+use ringbolt_driver::streams::{Get, Getter, Keys, Publisher, Store, fill, read_back};
 use serde_json::json;
 use std::process::ExitCode;
 use std::time::Instant;

@@ -1,6 +1,5 @@
 //! Where `streams-scale` and `streams-capacity` measure: a server that they restart, and a core to drive it.
 
-use super::store::Store;
 use crate::client::{Client, Endpoint, Waiting};
 use crate::cores;
 use crate::dialect::Dialect;
@@ -9,6 +8,7 @@ use crate::launcher::{ServerPlan, ServerProcess};
 use crate::transport::Transport;
 use crate::words::{say, verdict};
 use hdrhistogram::Histogram;
+use ringbolt_driver::streams::Store;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 

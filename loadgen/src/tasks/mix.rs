@@ -3,6 +3,7 @@
 use crate::parse::{parse_share, parse_time};
 use clap::builder::ArgPredicate;
 use clap::{Args, value_parser};
+use ringbolt_driver::tasks::mixed::Kind;
 use std::time::Duration;
 
 const KINDS: [(&str, Kind); 6] = [
@@ -42,22 +43,6 @@ pub struct Mix {
     /// Fail if memory or disk changes by more than this share from the run's middle third to its last
     #[arg(long, value_name = "SHARE", value_parser = parse_share, help_heading = "Mixed")]
     pub drift: Option<f64>,
-}
-
-/// What a task does before it returns its result.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Kind {
-    Plain,
-    /// It writes to a viewer.
-    Output,
-    /// It spawns children, and suspends until they have ended.
-    Children,
-    /// It suspends until its caller answers, which that does at once.
-    Signal,
-    /// It suspends for a second.
-    Timer,
-    /// Its caller answers only at the end of the run.
-    Lasting,
 }
 
 fn parse_age(text: &str) -> Result<Duration, String> {

@@ -3,7 +3,6 @@
 //! Each driver has a queue and workers of its own, because only then does it know the fate of every job.
 
 mod agents;
-mod jobs;
 mod mix;
 mod plan;
 mod queue;
@@ -11,22 +10,23 @@ mod report;
 mod rig;
 
 pub use crate::client::shard_of;
-pub(crate) use agents::SUSPENDING_MAX;
 pub(crate) use mix::parse_shares;
 pub(crate) use plan::Tenure;
-pub use plan::{Operation, Plan, Queue};
+pub use plan::{Operation, Plan};
 pub(crate) use report::write;
 
 use crate::client::{Endpoint, await_cluster};
 use crate::engine::{Leftovers, Outcome, Stage, Tenants, run_drivers};
 use crate::judge::judge_load;
+use crate::observer::Observer;
 use crate::progress::Reporter;
 use crate::result::RunResult;
 use crate::workload::Workload;
-use jobs::{Figures, Jobs};
 use queue::Names;
 use report::Report;
 use rig::{Rig, Scene};
+use ringbolt_driver::tasks::jobs::{Figures, Jobs, Queue};
+use ringbolt_driver::tasks::requests::Progress;
 use ringbolt_ring::Address;
 use serde_json::json;
 use std::time::{Duration, Instant};
@@ -37,10 +37,10 @@ pub(crate) fn measure(
     workload: &Workload,
     tenure: Tenure,
     address: &Address,
-    pid: Option<u32>,
+    observer: Observer<'_>,
     reporter: &mut Reporter,
 ) -> Result<RunResult, String> {
-    let (nodes, drivers) = (Endpoint::all(workload, address), workload.driver_cores.len());
+    let (nodes, drivers, pid) = (Endpoint::all(workload, address), workload.driver_cores.len(), observer.pid);
     plan.check_drivers(workload)?;
     let scene = |stage: &Stage<'_>| Scene::new(plan, workload, stage.number, &nodes, pid, tenure);
     let judge = |mut outcome: Outcome, faults| {
@@ -51,15 +51,15 @@ pub(crate) fn measure(
     };
     let (mut run, mut particulars) = match plan.is_agent_load() {
         true => {
-            let progress = agents::Progress::default();
+            let progress = Progress::default();
             let drive = |stage: &mut Stage<'_>| agents::drive(&scene(stage), &progress, stage);
-            let (outcome, reports) = run_drivers(workload, true, pid, reporter, drive)?;
+            let (outcome, reports) = run_drivers(workload, true, observer, reporter, drive)?;
             let particulars = agents::particulars(plan, &reports, &outcome);
             (judge(outcome, reports.into_iter().flat_map(|report| report.faults).collect()), particulars)
         }
         false => {
             let drive = |stage: &mut Stage<'_>| drive(plan, &scene(stage), stage);
-            let (outcome, reports) = run_drivers(workload, true, pid, reporter, drive)?;
+            let (outcome, reports) = run_drivers(workload, true, observer, reporter, drive)?;
             let report = reports.into_iter().reduce(Report::merge).expect("a run has a driver");
             let mut run = judge(outcome, report.faults.clone());
             run.counts.duplicated = report.repeated;
@@ -86,12 +86,12 @@ fn drive<'p>(plan: &'p Plan, scene: &Scene<'_>, stage: &mut Stage<'_>) -> Result
     let (Scene { workload, nodes, .. }, names) = (scene, Names::new(scene));
     stage.seed = plan.seed;
     let opened = Rig::open(scene, plan.worker_places(), stage)?;
-    let tenants = names.tenant.clone().map(Tenants::One);
+    let tenants = names.setup.tenant.clone().map(Tenants::One);
     let mut leftovers = Leftovers::new(nodes, scene.is_shared(), names.streams(plan), tenants);
     // Declared after that, so that no worker is left when the queue is removed.
     let mut rig = opened;
     plan.is_stored().then(|| names.create_streams(scene)).transpose()?;
-    let mut load = Jobs::new(plan, workload, &names);
+    let mut load = Jobs::new(&names.setup, workload);
     load.subscribe(&mut rig.client).map_err(|error| format!("cannot subscribe: {error}"))?;
     await_cluster(nodes)?;
     load.begin_pulling(&mut rig.client)?;
@@ -123,7 +123,7 @@ fn drive<'p>(plan: &'p Plan, scene: &Scene<'_>, stage: &mut Stage<'_>) -> Result
     Ok(Report {
         plan,
         knows_shards: !scene.is_shared(),
-        group: names.group.clone(),
+        group: names.setup.group.clone(),
         jobs,
         seconds,
         lost: load.lost,

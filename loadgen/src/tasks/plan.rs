@@ -1,10 +1,12 @@
 //! What a run of `tasks` is to do, and where its connections go.
 
-use super::mix::{Kind, Mix};
+use super::mix::Mix;
 use crate::parse::{name_of, parse_time};
 use crate::workload::{Pacing, Workload};
 use clap::builder::{ArgPredicate, RangedU64ValueParser};
 use clap::{Args, ValueEnum, value_parser};
+use ringbolt_driver::tasks::jobs::Queue;
+use ringbolt_driver::tasks::mixed::Kind;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -93,16 +95,6 @@ pub enum Operation {
     Suspended,
     /// Tasks of many capabilities, tenants, sizes and kinds, with memory and disk over time
     Mixed,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-pub enum Queue {
-    Memory,
-    Durable,
-    Pull,
-    /// The queue of a capability, whose jobs are submitted with `call`.
-    #[value(skip)]
-    Tasks,
 }
 
 /// How long the server of a run lives, which decides what the run has to remove.

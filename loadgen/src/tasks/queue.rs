@@ -1,9 +1,10 @@
 //! The names of a run's queue, and the streams behind it.
 
-use super::plan::{Plan, Queue};
+use super::plan::Plan;
 use super::rig::Scene;
 use crate::client::{Client, Endpoint, PATIENCE, REFUSED};
 use crate::interrupts;
+use ringbolt_driver::tasks::jobs::{Queue, Setup};
 use ringbolt_protocol::tasks::Verb;
 use ringbolt_protocol::tasks::subjects::{
     EVENT_PATTERN, OUTPUT_PATTERN, OUTPUT_STREAM, RECORD_PATTERN, STREAM, job_subject, queue_stream,
@@ -19,18 +20,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(2);
 const TASK_AGE: Duration = Duration::from_secs(14 * 86_400);
 
 pub struct Names {
-    /// Unique to the run. All other names contain it.
-    pub own: String,
-    pub jobs: String,
-    /// Where publishers send a job.
-    pub submissions: String,
-    /// The group with its options, or none for a pull consumer.
-    pub group: Option<String>,
-    /// Where workers ask a pull consumer for a job.
-    pub pull: String,
-    /// The publisher's number and the job's follow.
-    pub results: String,
-    pub tenant: Option<String>,
+    pub setup: Setup,
     job_stream: String,
     result_stream: String,
     probe_stream: String,
@@ -59,18 +49,22 @@ impl Names {
             Queue::Tasks => (Some(format!("task-{own};ack;durable;task;{options}")), queue_stream(&own)),
         };
         let jobs = if is_tasks { job_subject(&own) } else { format!("{prefix}.jobs") };
-        Names {
+        let (result_stream, probe_stream) = (format!("RESULTS_{own}"), format!("PROBE_{own}"));
+        let setup = Setup {
+            queue: plan.queue,
+            workers: plan.workers.clone(),
+            publishers: plan.places().len(),
+            prefetch: plan.prefetch,
+            has_results: plan.has_results(),
             submissions: if is_tasks { Verb::Call.subject(&own) } else { jobs.clone() },
             jobs,
             group,
             pull: format!("$JS.API.CONSUMER.MSG.NEXT.{job_stream}.{CONSUMER}"),
             results: format!("{prefix}.results"),
             tenant: scene.tenant().filter(|_| is_tasks).map(str::to_owned),
-            job_stream,
-            result_stream: format!("RESULTS_{own}"),
-            probe_stream: format!("PROBE_{own}"),
             own,
-        }
+        };
+        Names { setup, job_stream, result_stream, probe_stream }
     }
 
     /// The streams that a run creates, and that nobody else uses.
@@ -90,16 +84,16 @@ impl Names {
             if !scene.is_shared() && plan.nodes > 1 {
                 create(STREAM, task_records(TASK_AGE))?;
             }
-            create_queue(&self.own, nodes)?;
+            create_queue(&self.setup.own, nodes)?;
         } else if plan.has_results() {
             let config = json!({
-                "subjects": [format!("{}.>", self.results)],
+                "subjects": [format!("{}.>", self.setup.results)],
                 "max_msgs_per_subject": 1, "discard": "new", "discard_new_per_subject": true,
             });
             create(&self.result_stream, config)?;
         } else if plan.queue == Queue::Pull {
             let stream = &self.job_stream;
-            create(stream, json!({ "subjects": [self.jobs], "retention": "workqueue" }))?;
+            create(stream, json!({ "subjects": [self.setup.jobs], "retention": "workqueue" }))?;
             let config = json!({
                 "durable_name": CONSUMER, "ack_policy": "explicit", "max_ack_pending": -1,
                 "max_waiting": plan.workers.len() as u64 * u64::from(plan.prefetch) + 1,

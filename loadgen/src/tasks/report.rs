@@ -1,11 +1,11 @@
 //! The figures that only a run of jobs has, as text and as files.
 
-use super::jobs::Figures;
 use super::plan::Plan;
 use crate::histogram::{new_histogram, quantile};
 use crate::output::{grouped, hgrm, summary};
 use crate::result::{Particulars, RunResult, decode, encode};
 use hdrhistogram::Histogram;
+use ringbolt_driver::tasks::jobs::Figures;
 use serde_json::{Value, json};
 use std::io;
 use std::path::Path;

@@ -2,9 +2,10 @@
 
 use super::plan::{Plan, Tenure};
 use crate::client::{Client, Endpoint, Layout, Life, Place, Shard, await_cluster};
-use crate::engine::{Meter, Stage};
+use crate::engine::Stage;
 use crate::host::ProcessUsage;
 use crate::interrupts;
+use crate::meter::Meter;
 use crate::workload::{Pacing, Workload};
 use std::time::Duration;
 

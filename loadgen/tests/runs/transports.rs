@@ -3,7 +3,8 @@
 use crate::support::{brief_run, counted_run, launch, loadgen};
 use ringbolt_loadgen::dialect::Dialect;
 use ringbolt_loadgen::launcher::ServerProcess;
-use ringbolt_loadgen::transport::{Tls, Transport};
+use ringbolt_loadgen::secrets::own_tls;
+use ringbolt_loadgen::transport::Transport;
 
 const TRANSPORTS: [(&[&str], &str); 5] = [
     (&["--dialect", "nats", "--tls"], "tls://"),
@@ -63,7 +64,7 @@ fn a_slow_loris_passes_if_it_is_closed_and_only_then() {
 #[test]
 fn the_port_of_another_dialect_is_named() {
     let server = ringbolt_testkit::Server::start(&["--log=off", "--hello-timeout=1s"]);
-    let tls = Tls::for_own_server().expect("a certificate");
+    let tls = own_tls().expect("a certificate");
     let with_tls = format!("--ca {}", tls.certificate.as_ref().expect("it has one").path.display());
     for (flags, address, words) in [
         ("--dialect native", &server.nats, "a NATS port"),
@@ -85,7 +86,7 @@ fn the_port_of_another_dialect_is_named() {
 /// RUSTSEC-2023-0027: `INFO` names the host of the certificate, and comes in clear.
 #[test]
 fn a_server_is_known_by_the_name_that_was_dialled() {
-    let tls = Tls::for_own_server().expect("a certificate");
+    let tls = own_tls().expect("a certificate");
     let own = tls.certificate.as_ref().expect("it has one").path.display().to_string();
     let transport = Transport { tls: Some(tls), ..Transport::default() };
     let server =

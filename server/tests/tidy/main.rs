@@ -28,6 +28,7 @@ const CRATES: &[&str] = &[
     "server/streams/src/",
     "server/shard/src/",
     "server/src/",
+    "loadgen/driver/src/",
     "loadgen/src/",
     "benches/instructions/",
 ];
@@ -80,7 +81,8 @@ const PACKAGE_LAYERS: &[(&str, &[&str])] = &[
             "ringbolt-streams",
         ],
     ),
-    ("loadgen", &["ringbolt-commands", "ringbolt-protocol", "ringbolt-ring", "ringbolt-shm"]),
+    ("loadgen/driver", &["ringbolt-protocol", "ringbolt-ring", "ringbolt-shm"]),
+    ("loadgen", &["ringbolt-commands", "ringbolt-driver", "ringbolt-protocol", "ringbolt-ring"]),
     ("benches", &[]),
     ("benches/instructions", &[]),
     ("sysctl", &[]),
@@ -107,21 +109,23 @@ const FLAGS: &[&str] = &[
     "protocol/commands/",
     "protocol/mcp/",
     "server/src/cli/",
+    "loadgen/driver/src/dialect/mod.rs",
+    "loadgen/driver/src/parse.rs",
+    "loadgen/driver/src/streams/consume.rs",
+    "loadgen/driver/src/streams/get.rs",
+    "loadgen/driver/src/tasks/jobs.rs",
+    "loadgen/driver/src/workload.rs",
     "loadgen/src/cli/",
     "loadgen/src/compare/gate.rs",
     "loadgen/src/compare/input/unit.rs",
     "loadgen/src/crowd.rs",
-    "loadgen/src/dialect/mod.rs",
-    "loadgen/src/limit.rs",
     "loadgen/src/output/destination.rs",
-    "loadgen/src/parse.rs",
     "loadgen/src/streams/capacity.rs",
     "loadgen/src/streams/plan.rs",
     "loadgen/src/streams/scale.rs",
     "loadgen/src/tasks/mix.rs",
     "loadgen/src/tasks/plan.rs",
     "loadgen/src/tuning/plan.rs",
-    "loadgen/src/workload.rs",
 ];
 
 /// What code that decides and does nothing may not name.
@@ -385,7 +389,7 @@ fn the_load_generator_and_the_server_know_nothing_of_each_other() {
     let mut found = Vec::new();
     for source in sources() {
         let other = match source.name.as_str() {
-            name if name.starts_with("loadgen/src/") => "ringbolt_server",
+            name if is_in(name, &["loadgen/src/", "loadgen/driver/src/"]) => "ringbolt_server",
             name if name.starts_with("server/src/") => "ringbolt_loadgen",
             _ => continue,
         };

@@ -1,11 +1,11 @@
 //! The servers' memory and disk over the time of a run, and whether they have levelled.
 
-use super::requests::{Figures, Progress};
 use crate::client::Client;
 use crate::host::allocated_bytes;
 use crate::interrupts;
 use crate::tasks::rig::Scene;
 use crate::words::say;
+use ringbolt_driver::tasks::requests::Progress;
 use serde::Serialize;
 use serde_json::Value;
 use std::sync::atomic::Ordering;
@@ -18,6 +18,9 @@ const SAMPLES_PER_ROW_MAX: u32 = 12;
 const OVERTIME: Duration = Duration::from_millis(10);
 const MIB: f64 = (1 << 20) as f64;
 const HEADING: &str = "   seconds       tasks  input MiB  CPU s  resident MiB  disk MiB  stored MiB\n";
+
+/// What a workload has measured, with the names in `tasks.json`. Those of several drivers are added up.
+pub type Figures = Vec<(String, f64)>;
 
 type Amount = fn(&Sample) -> u64;
 const AMOUNTS: [(&str, Amount); 3] = [

@@ -4,22 +4,17 @@
 //! stream for comparison, give the named figures of `tasks.json`. A drill that has met an outage omits those.
 
 mod history;
-mod mixed;
-mod output;
-mod requests;
-mod suspended;
-
-pub(super) use requests::Progress;
-pub(crate) use suspended::WINDOW as SUSPENDING_MAX;
+mod phases;
 
 use super::plan::{Operation, Plan};
 use super::rig::{Rig, Scene};
+use crate::client::Client;
 use crate::engine::{Leftovers, Outcome, Stage, Tenants};
 use crate::result::Particulars;
-use history::History;
-use requests::{Figures, Requests};
-use ringbolt_protocol::tasks::subjects::queue_stream;
-use serde_json::json;
+use history::{Figures, History};
+use ringbolt_driver::tasks::requests::{Progress, Requests};
+use ringbolt_protocol::tasks::subjects::{OUTPUT_STREAM, queue_stream};
+use serde_json::{Value, json};
 
 /// Of one driver.
 pub(super) struct Report {
@@ -35,24 +30,26 @@ pub(super) fn drive(scene: &Scene<'_>, progress: &Progress, stage: &mut Stage<'_
     let (capabilities, tenants) = match plan.workload {
         // On its own servers, the mixed load lets old tasks expire.
         Operation::Mixed => (
-            mixed::Script::new(&plan.mix, &own, scene.is_shared()).capabilities,
+            phases::script(scene).capabilities,
             scene.is_shared().then(|| Tenants::Numbered(own, plan.mix.tenants.max(1))),
         ),
         _ => (vec![own.clone()], scene.tenant().map(|_| Tenants::One(own))),
     };
     let queues = capabilities.iter().map(|capability| queue_stream(capability));
     let plain =
-        matches!(plan.workload, Operation::Output | Operation::Viewing).then(|| output::plain_stream(scene));
+        matches!(plan.workload, Operation::Output | Operation::Viewing).then(|| phases::plain_stream(scene));
     let mut rig = Rig::open(scene, plan.places().collect(), stage)?;
-    let requests = &Requests::new(scene, progress, &mut rig.client.session);
+    let (prefix, session) = (&scene.workload.prefix, &mut rig.client.session);
+    let requests = &Requests::new(prefix, &scene.own, scene.tenant(), plan.places().len(), progress, session);
+    requests.output_room.set(output_room(scene) / scene.workload.driver_cores.len() as u64);
     let mut leftovers = tenants.map(|some| {
         Leftovers::new(scene.nodes, scene.is_shared(), queues.chain(plain).collect(), Some(some))
     });
     let outcome = match plan.workload {
-        Operation::Output => output::throughput(&mut rig, requests),
-        Operation::Viewing => output::latency(&mut rig, requests),
-        Operation::Suspended => suspended::measure(&mut rig, requests),
-        _ => mixed::measure(&mut rig, requests, &mut history),
+        Operation::Output => phases::throughput(&mut rig, requests),
+        Operation::Viewing => phases::latency(&mut rig, requests),
+        Operation::Suspended => phases::suspended(&mut rig, requests),
+        _ => phases::mixed(&mut rig, requests, &mut history),
     };
     let is_troubled = rig.client.session.is_troubled;
     let outcome = rig.close(outcome);
@@ -64,6 +61,15 @@ pub(super) fn drive(scene: &Scene<'_>, progress: &Progress, stage: &mut Stage<'_
     Ok(Report { faults, figures: outcome.unwrap_or_default(), history })
 }
 
+/// A full stream of output drops the oldest of any task, so a run leaves half of its free room to others.
+fn output_room(scene: &Scene<'_>) -> u64 {
+    let ask = || Client::connect(&scene.nodes[0])?.api(&format!("STREAM.INFO.{OUTPUT_STREAM}"), &Value::Null);
+    let free = scene.is_shared().then(ask).and_then(Result::ok).and_then(|info| {
+        Some(info["config"]["max_bytes"].as_u64()?.saturating_sub(info["state"]["bytes"].as_u64()?))
+    });
+    free.map_or(u64::MAX, |bytes| bytes / 2)
+}
+
 pub(super) fn particulars(plan: &Plan, reports: &[Report], outcome: &Outcome) -> Particulars {
     let mut sums = Figures::new();
     for (name, value) in reports.iter().flat_map(|report| &report.figures) {
@@ -73,7 +79,7 @@ pub(super) fn particulars(plan: &Plan, reports: &[Report], outcome: &Outcome) ->
         }
     }
     if plan.workload == Operation::Mixed && !sums.is_empty() {
-        sums.extend(mixed::latencies(&outcome.recorder.total().response));
+        sums.extend(phases::latencies(&outcome.recorder.total().response));
     }
     let (mut text, mut figures) = (String::new(), json!({}));
     if !reports[0].history.samples.is_empty() {
