@@ -52,14 +52,14 @@ struct Crowd<'p> {
 
 pub fn run(plan: &Plan, trial: &Trial) -> Result<ExitCode, String> {
     let server = trial.clone().reach()?;
-    let (&Address::Inet(address), pid) = (server.address(), server.pid()) else {
+    let (&Address::Inet(address), pid) = (&server.address, server.pid) else {
         return Err("--address: crowd requires a TCP address".to_owned());
     };
     // The crowd is not pinned, so it avoids the server if it has a choice.
     if let [only] = crate::cores::allowed()[..] {
         crate::cores::warn_of_sharing(pid.as_slice(), &[only]);
     }
-    let (count, nodes) = (plan.clients as usize, Endpoint::all(&trial.workload, server.address()));
+    let (count, nodes) = (plan.clients as usize, Endpoint::all(&trial.workload, &server.address));
     let (at_once, hold) =
         if plan.trickle.is_some() { (count, Duration::ZERO) } else { (plan.at_once as usize, plan.hold) };
     let life = Life::Crowd { at_once, trickle: plan.trickle };

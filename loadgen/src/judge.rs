@@ -5,7 +5,7 @@ use crate::builds::Builds;
 use crate::engine::Outcome;
 use crate::histogram::{LatencySet, quantile};
 use crate::host::{Fingerprint, ProcessUsage};
-use crate::outage::Outage;
+use crate::observer::Bench;
 use crate::parse::name_of;
 use crate::result::{
     Counts, Histograms, Interval, Lane, MemberCounts, Rates, RunResult, SCHEMA_VERSION, ServerUsage, Usage,
@@ -51,8 +51,6 @@ pub fn judge(workload: &Workload, address: &Address, outcome: &Outcome) -> RunRe
         delivered_bytes_per_second: recorder.delivered_bytes_measured as f64 / seconds,
         seconds,
     };
-    let outages = recorder.timeline.outages(recorder.window.start..recorder.window.stop);
-    let verdict = verdict(workload, outcome, &total, &counts, &rates, &outages);
     let members = MemberCounts { keys: workload.members.keys, ..recorder.members.counts };
     let mut run = RunResult {
         schema_version: SCHEMA_VERSION,
@@ -65,7 +63,7 @@ pub fn judge(workload: &Workload, address: &Address, outcome: &Outcome) -> RunRe
         shards: outcome.observed.shards.clone().ok().flatten(),
         counts,
         rates,
-        verdict,
+        verdict: Verdict::default(),
         latency: Histograms::of(&total),
         lanes: lanes(workload, outcome),
         members: workload.members.group.contains(";ack").then_some(members),
@@ -76,11 +74,12 @@ pub fn judge(workload: &Workload, address: &Address, outcome: &Outcome) -> RunRe
             server: outcome.observed.server.as_ref().map(|server| server_usage(server, outcome)),
         },
         particulars: None,
-        outages,
+        outages: recorder.timeline.outages(recorder.window.start..recorder.window.stop),
         server: outcome.observed.facts.clone(),
         host: Fingerprint::gather(),
         builds: Builds::of_run(),
     };
+    run.verdict = verdict(workload, outcome, &total, &run);
     if outcome.interrupted {
         let asked = workload.duration.as_secs_f64();
         run.interrupt(format!("interrupted after {seconds:.1} s of {asked:.1} s"));
@@ -91,8 +90,7 @@ pub fn judge(workload: &Workload, address: &Address, outcome: &Outcome) -> RunRe
 /// Judges a run of streams or tasks. `faults` is what its own checks and its clean-up have found.
 pub(crate) fn judge_load(
     kind: &str,
-    workload: &Workload,
-    address: &Address,
+    bench: Bench<'_>,
     mut outcome: Outcome,
     faults: Vec<String>,
 ) -> RunResult {
@@ -104,7 +102,7 @@ pub(crate) fn judge_load(
     for (before, after) in std::mem::take(&mut observed.other_nodes) {
         observed.server = observed.server.map(|sum| (sum.0.plus(before), sum.1.plus(after)));
     }
-    let mut run = judge(workload, address, &outcome);
+    let mut run = judge(bench.workload, &bench.nodes[0].address, &outcome);
     kind.clone_into(&mut run.workload.kind);
     if crate::interrupts::caught() && !run.interrupted {
         run.interrupt("interrupted before its last checks".to_owned());
@@ -122,14 +120,8 @@ pub(crate) fn check_targets(run: &mut RunResult, targets: &[Target]) {
     }
 }
 
-fn verdict(
-    workload: &Workload,
-    outcome: &Outcome,
-    total: &LatencySet,
-    counts: &Counts,
-    rates: &Rates,
-    outages: &[Outage],
-) -> Verdict {
+fn verdict(workload: &Workload, outcome: &Outcome, total: &LatencySet, run: &RunResult) -> Verdict {
+    let RunResult { counts, rates, outages, .. } = run;
     let mut verdict = Verdict { reasons: outcome.faults.clone(), ..Verdict::default() };
     let mut fail = |wrong: bool, reason: String| {
         if wrong {
@@ -137,7 +129,7 @@ fn verdict(
         }
     };
     let words = outcome.recorder.last_words.as_deref().unwrap_or("no reason given");
-    let lost = losses(workload, outcome, counts);
+    let lost = losses(workload, outcome, run);
     fail(lost.is_some(), lost.unwrap_or_default());
     // Where members fail on purpose, every message comes at least once.
     let twice = counts.duplicated > 0 && !workload.members.fails();
@@ -250,17 +242,16 @@ fn warnings(total: &LatencySet, busy: f64) -> Vec<String> {
 }
 
 /// What is missing that may not be.
-fn losses(workload: &Workload, outcome: &Outcome, counts: &Counts) -> Option<String> {
+fn losses(workload: &Workload, outcome: &Outcome, run: &RunResult) -> Option<String> {
     if !workload.may_shed {
         let what = match outcome.counts_answers {
             true => "operations got no answer, although the server may have stored them",
             false => "deliveries were lost",
         };
-        let words = format!("{} of {} {what}", counts.lost, counts.expected);
-        return (counts.lost > 0).then_some(words);
+        let words = format!("{} of {} {what}", run.counts.lost, run.counts.expected);
+        return (run.counts.lost > 0).then_some(words);
     }
-    let lanes = lanes(workload, outcome);
-    let most = lanes.first()?;
+    let most = run.lanes.first()?;
     let missing = most.expected.saturating_sub(most.delivered);
     let words = format!("{missing} of {} deliveries in the {} lane were lost", most.expected, most.name);
     (missing > 0).then_some(words)

@@ -18,10 +18,6 @@ const PAGE_BYTES_MAX: usize = 64 << 20;
 pub struct Metrics(pub String);
 
 impl Metrics {
-    pub fn read(admin: SocketAddr) -> Result<Metrics, String> {
-        AdminAccess::default().get(admin, "/metrics", None).map(Metrics)
-    }
-
     /// The values of the series whose labels include the text `label`, in the order of the shards.
     pub fn values(&self, name: &str, label: &str) -> Vec<f64> {
         let is_wanted = |line: &&str| line.split([' ', '{']).next() == Some(name) && line.contains(label);

@@ -4,9 +4,10 @@
 //! stands in where the process is unknown.
 
 use crate::balance::{Balance, Reading};
+use crate::client::Endpoint;
 use crate::dialect::greetings::first_greeting;
 use crate::host::{Fingerprint, Order, ProcessUsage};
-use crate::launcher;
+use crate::launcher::{self, Tenure};
 use crate::remote::Remote;
 use crate::workload::Workload;
 use serde::{Deserialize, Serialize};
@@ -24,10 +25,19 @@ pub struct ServerFacts {
     pub host: Option<Fingerprint>,
 }
 
+/// A workload and the servers that it runs against, as every kind of run needs them.
+#[derive(Clone, Copy)]
+pub struct Bench<'w> {
+    pub workload: &'w Workload,
+    pub nodes: &'w [Endpoint],
+    pub remote: &'w Remote,
+    /// Of the first node, if that is a process of this host.
+    pub pid: Option<u32>,
+    pub tenure: Tenure,
+}
+
 pub struct Observer<'w> {
-    workload: &'w Workload,
-    remote: &'w Remote,
-    pub(crate) pid: Option<u32>,
+    bench: Bench<'w>,
     shards: Option<Result<Reading, String>>,
     /// When the admin listener was read, and the usage that it reported.
     reported: Option<(Instant, ProcessUsage)>,
@@ -47,14 +57,13 @@ pub struct Observed {
 
 impl<'w> Observer<'w> {
     /// Call this before the load starts.
-    pub fn new(workload: &'w Workload, remote: &'w Remote, pid: Option<u32>) -> Observer<'w> {
-        let (began, before) = (Instant::now(), Vec::new());
-        Observer { workload, remote, pid, shards: None, reported: None, began, before }
+    pub fn new(bench: Bench<'w>) -> Observer<'w> {
+        Observer { bench, shards: None, reported: None, began: Instant::now(), before: Vec::new() }
     }
 
     /// Call this shortly before the measured part, so that the cost of reading is not the messages'.
     pub fn prepare(&mut self) {
-        let reading = Reading::take(self.workload.admin, self.remote, self.pid);
+        let reading = Reading::take(self.bench.workload.admin, self.bench.remote, self.bench.pid);
         self.reported = self.reported_usage(&reading);
         self.shards = Some(reading);
     }
@@ -66,7 +75,7 @@ impl<'w> Observer<'w> {
     pub fn end(self) -> Observed {
         let mut nodes = self.before.iter().zip(self.usage()).map(|(before, after)| before.zip(after));
         let (server, other_nodes) = (nodes.next().flatten(), nodes.flatten().collect());
-        let reading = Reading::take(self.workload.admin, self.remote, self.pid);
+        let reading = Reading::take(self.bench.workload.admin, self.bench.remote, self.bench.pid);
         let reported = self.reported.zip(self.reported_usage(&reading));
         let shards = self.shards.as_ref().map_or(Ok(None), |before| reading?.since(before.as_ref()?));
         // The listener of another server fails the reading of the shards.
@@ -80,17 +89,18 @@ impl<'w> Observer<'w> {
     }
 
     fn usage(&self) -> Vec<Option<ProcessUsage>> {
-        let remote = self.remote;
+        let remote = self.bench.remote;
         if let Ok(Some(link)) = remote.link() {
             return link.ask(&Order::Usage(remote.pids.clone())).unwrap_or_default();
         }
-        let pids = [self.pid].into_iter().chain(self.workload.other_nodes.iter().map(|node| node.pid));
+        let pids =
+            [self.bench.pid].into_iter().chain(self.bench.workload.other_nodes.iter().map(|node| node.pid));
         pids.map(|pid| ProcessUsage::read(pid?).ok()).collect()
     }
 
     /// `None` for a cluster, because the usage of one node would pass for that of all.
     fn reported_usage(&self, reading: &Result<Reading, String>) -> Option<(Instant, ProcessUsage)> {
-        let (Ok(Reading::Metrics(metrics)), []) = (reading, &self.workload.other_nodes[..]) else {
+        let (Ok(Reading::Metrics(metrics)), []) = (reading, &self.bench.workload.other_nodes[..]) else {
             return None;
         };
         let (now, cpu_seconds) = (Instant::now(), metrics.sum("ringbolt_cpu_seconds_total").ok()?);
@@ -105,13 +115,14 @@ impl<'w> Observer<'w> {
     }
 
     fn varz(&self) -> Option<Value> {
-        let remote = self.remote;
-        let page = remote.admin.get(self.workload.admin?, "/varz", remote.link().ok()?.as_deref()).ok()?;
+        let remote = self.bench.remote;
+        let page =
+            remote.admin.get(self.bench.workload.admin?, "/varz", remote.link().ok()?.as_deref()).ok()?;
         serde_json::from_str(&page).ok()
     }
 
     fn facts(&self, is_admin_right: bool) -> Option<ServerFacts> {
-        let remote = self.remote;
+        let remote = self.bench.remote;
         let address = remote.address.as_ref()?;
         // Without a known process, a local address may be a tunnel.
         let has_process = self.before.first().is_some_and(Option::is_some);

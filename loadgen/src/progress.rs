@@ -3,7 +3,7 @@
 //! The reporter asks the drivers for the percentiles of an interval by its number, and waits for them. If it
 //! only read their latest, a driver that is idle or late would make it repeat one interval and skip the next.
 
-use crate::meter::Progress;
+use crate::meter::Shared;
 use crate::output::{grouped, time};
 use crate::words::tell;
 use crate::workload::Workload;
@@ -20,23 +20,13 @@ pub struct Reporter {
     bar: Option<ProgressBar>,
     last: (f64, u64, u64),
     intervals: u64,
-    on_connected: Option<fn()>,
+    /// The run connects, and then starts when this returns.
+    pub(crate) on_connected: Option<fn()>,
 }
 
 impl Reporter {
     pub fn new(quiet: bool) -> Reporter {
         Reporter { quiet, ..Reporter::default() }
-    }
-
-    /// A quiet reporter whose run connects, and then starts when `wait` returns.
-    pub(crate) fn starting_after(wait: fn()) -> Reporter {
-        Reporter { on_connected: Some(wait), ..Reporter::new(true) }
-    }
-
-    pub(crate) fn connected(&self) {
-        if let Some(wait) = self.on_connected {
-            wait();
-        }
     }
 
     /// A line about what comes next.
@@ -57,20 +47,18 @@ impl Reporter {
         self.bar = Some(bar);
     }
 
-    pub(crate) fn interval(&mut self, drivers: &[Progress], seconds: f64) {
+    pub(crate) fn interval(&mut self, shared: &Shared, seconds: f64) {
         if self.quiet {
             return;
         }
         self.intervals += 1;
-        drivers.iter().for_each(|driver| driver.asked.store(self.intervals, Ordering::Relaxed));
-        let sum = |field: fn(&Progress) -> u64| drivers.iter().map(field).sum::<u64>();
-        let sent = sum(|driver| driver.sent.load(Ordering::Relaxed));
-        let delivered = sum(|driver| driver.delivered.load(Ordering::Relaxed));
+        shared.drivers.iter().for_each(|driver| driver.asked.store(self.intervals, Ordering::Relaxed));
+        let (sent, delivered) = (shared.sum(|driver| &driver.sent), shared.sum(|driver| &driver.delivered));
         let (before, sent_before, delivered_before) =
             std::mem::replace(&mut self.last, (seconds, sent, delivered));
         let span = (seconds - before).max(1e-9);
         let deadline = Instant::now() + ANSWER_TIME_MAX;
-        let answers = drivers.iter().map(|driver| driver.percentiles(self.intervals, deadline));
+        let answers = shared.drivers.iter().map(|driver| driver.percentiles(self.intervals, deadline));
         let (p50, p99) = answers.fold((0, 0), |most, one| (one.0.max(most.0), one.1.max(most.1)));
         // Counts before the measured part belong to no interval of it.
         let first = before == 0.0 && sent_before == 0;
@@ -81,7 +69,7 @@ impl Reporter {
             let delivered_rate = (delivered - delivered_before) as f64 / span;
             format!("{} sent/s  {} delivered/s  ", grouped(sent_rate), grouped(delivered_rate))
         };
-        let losses = match sum(|driver| driver.disconnects.load(Ordering::Relaxed)) {
+        let losses = match shared.sum(|driver| &driver.disconnects) {
             0 => String::new(),
             count => format!("  {count} connections lost so far"),
         };

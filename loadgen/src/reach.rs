@@ -2,7 +2,7 @@
 
 use crate::cores;
 use crate::host::Order;
-use crate::launcher::{self, Launch, Program, Reached, ServerProcess};
+use crate::launcher::{self, Launch, Program, Reached, ServerProcess, Tenure};
 use crate::parse::parse_cores;
 use crate::trial::{Job, Trial};
 use crate::words::tell;
@@ -21,7 +21,7 @@ impl Trial {
     fn attach(&mut self, address: Address) -> Result<Reached, String> {
         let others = self.workload.other_nodes.iter().map(|node| node.address.clone());
         let addresses: Vec<Address> = [address.clone()].into_iter().chain(others).collect();
-        let given = self.pids(self.server.pid);
+        let given = self.workload.pids(self.server.pid);
         let pids = match self.remote.link()? {
             Some(link) => {
                 let addresses = addresses.iter().map(Address::to_string).collect();
@@ -44,7 +44,7 @@ impl Trial {
         if self.has_default_cores {
             self.workload.driver_cores = self.spare_cores(1);
         }
-        Ok(Reached::new(Vec::new(), address, self.server.pid))
+        Ok(Reached { started: Vec::new(), address, pid: self.server.pid, tenure: Tenure::Shared })
     }
 
     fn start(&mut self) -> Result<Reached, String> {
@@ -71,23 +71,22 @@ impl Trial {
                 plan.stores = started.iter().filter_map(|server| Some(server.store()?.to_owned())).collect();
             }
         }
-        let (address, pids) = (first.address().clone(), self.pids(self.server.pid.or(Some(first.pid()))));
+        let (address, pids) =
+            (first.address().clone(), self.workload.pids(self.server.pid.or(Some(first.pid()))));
         let pid = self.measure_processes(&address, pids)?.first().copied();
-        Ok(Reached::new(started, address, pid))
+        Ok(Reached { started, address, pid, tenure: Tenure::Series })
     }
 
-    fn start_node(&self, launch: Launch) -> Result<ServerProcess, String> {
+    fn start_node(&self, mut launch: Launch) -> Result<ServerProcess, String> {
         let remote = &self.remote;
         let Some(link) = remote.link()? else { return ServerProcess::start(&launch) };
-        let ip = match remote.via.as_ref().and_then(|via| via.ip) {
+        launch.ip = match remote.via.as_ref().and_then(|via| via.ip) {
             Some(ip) => ip,
             // A command line says itself where its server listens.
-            None if matches!(self.server.program, Program::Command { .. }) => {
-                return ServerProcess::start_through(link, launch);
-            }
+            None if matches!(self.server.program, Program::Command { .. }) => launch.ip,
             None => link.server_ip()?,
         };
-        ServerProcess::start_through(link, launch.on_ip(ip))
+        ServerProcess::start_through(link, launch)
     }
 
     /// Makes these the processes that a run measures. Returns them if they belong to this host.
@@ -110,13 +109,9 @@ impl Trial {
     /// One core for each of `count` drivers, from the last, sparing those of the servers if possible.
     pub(crate) fn spare_cores(&self, count: usize) -> Vec<usize> {
         let taken = match self.server.address {
-            Some(_) => cores::of_servers(&self.pids(self.server.pid)),
+            Some(_) => cores::of_servers(&self.workload.pids(self.server.pid)),
             None => parse_cores(&self.server.cores).unwrap_or_default(),
         };
         cores::spare(&taken).into_iter().cycle().take(count).collect()
-    }
-
-    pub(crate) fn pids(&self, first: Option<u32>) -> Vec<u32> {
-        first.into_iter().chain(self.workload.other_nodes.iter().filter_map(|node| node.pid)).collect()
     }
 }

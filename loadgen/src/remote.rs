@@ -17,17 +17,11 @@ pub struct Remote {
 }
 
 /// A command prefix. It runs when it is first needed, and serves all runs of the command.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Via {
-    prefix: String,
+    pub prefix: String,
     pub ip: Option<IpAddr>,
-    link: OnceLock<Result<Arc<Link>, String>>,
-}
-
-impl Via {
-    pub fn new(prefix: &str, ip: Option<IpAddr>) -> Via {
-        Via { prefix: prefix.to_owned(), ip, link: OnceLock::new() }
-    }
+    pub link: OnceLock<Result<Arc<Link>, String>>,
 }
 
 impl Remote {

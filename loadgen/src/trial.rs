@@ -1,15 +1,16 @@
 //! One run: which server is driven, with what workload, and what it must hold.
 
 use crate::check::{DURATION_MAX, check};
+use crate::client::Endpoint;
 use crate::dialect::{Dialect, greetings};
 use crate::judge::{check_targets, judge};
-use crate::launcher::{Program, Reached, ServerPlan};
-use crate::observer::Observer;
+use crate::launcher::{Program, Reached, ServerPlan, Tenure};
+use crate::observer::Bench;
 use crate::progress::Reporter;
 use crate::remote::Remote;
 use crate::result::RunResult;
 use crate::targets::Target;
-use crate::tasks::Tenure;
+
 use crate::workload::{Pacing, Ramp, Workload};
 use crate::{cores, engine, find_max, streams, tasks};
 use ringbolt_driver::messages::own_prefix;
@@ -73,7 +74,10 @@ impl Trial {
     pub fn measure(&self, reporter: &mut Reporter) -> Result<RunResult, String> {
         self.check()?;
         let mut trial = self.clone();
-        let servers = trial.reach()?;
+        let mut servers = trial.reach()?;
+        if servers.tenure == Tenure::Series && !self.find_max {
+            servers.tenure = Tenure::OneRun;
+        }
         trial.search_or_measure(&servers, reporter)
     }
 
@@ -83,7 +87,7 @@ impl Trial {
         reporter: &mut Reporter,
     ) -> Result<RunResult, String> {
         if !self.find_max {
-            return self.measure_with(servers, Tenure::OneRun, reporter);
+            return self.measure_at(servers, reporter);
         }
         let mut trial = self.clone();
         self.slo.ok_or("--find-max requires a latency limit, such as --slo 1ms")?;
@@ -110,29 +114,18 @@ impl Trial {
 
     /// Against a server that runs, and may serve further runs.
     pub fn measure_at(&self, servers: &Reached, reporter: &mut Reporter) -> Result<RunResult, String> {
-        self.measure_with(servers, Tenure::Series, reporter)
-    }
-
-    /// `own`: the tenure of a server that the generator has started.
-    fn measure_with(
-        &self,
-        servers: &Reached,
-        own: Tenure,
-        reporter: &mut Reporter,
-    ) -> Result<RunResult, String> {
         self.check()?;
         *greetings::first_greeting() = None;
-        let (address, pid) = (servers.address(), servers.pid());
+        let Reached { ref address, pid, tenure, .. } = *servers;
         let workload = &Workload { prefix: own_prefix(&self.workload), ..self.workload.clone() };
-        let is_shared = self.server.address.is_some();
-        let strangers = if is_shared { engine::find_strangers(workload, address)? } else { None };
-        let tenure = if is_shared { Tenure::Shared } else { own };
-        let sharing = cores::sharing(&self.pids(pid), &workload.driver_cores);
-        let observer = Observer::new(workload, &self.remote, pid);
+        let (is_shared, nodes) = (tenure == Tenure::Shared, &Endpoint::all(workload, address));
+        let strangers = if is_shared { engine::find_strangers(workload, &nodes[0])? } else { None };
+        let sharing = cores::sharing(&workload.pids(pid), &workload.driver_cores);
+        let bench = Bench { workload, nodes, remote: &self.remote, pid, tenure };
         let mut run = match &self.job {
-            Job::Messages => judge(workload, address, &engine::run(workload, address, observer, reporter)?),
-            Job::Streams(plan) => streams::measure(plan, workload, is_shared, address, observer, reporter)?,
-            Job::Tasks(plan) => tasks::measure(plan, workload, tenure, address, observer, reporter)?,
+            Job::Messages => judge(workload, address, &engine::run_messages(bench, reporter)?),
+            Job::Streams(plan) => streams::measure(plan, bench, reporter)?,
+            Job::Tasks(plan) => tasks::measure(plan, bench, reporter)?,
         };
         run.verdict.warnings.splice(..0, strangers.into_iter().chain(sharing));
         self.check_targets(&mut run);

@@ -1,5 +1,6 @@
 //! Latency histograms in nanoseconds, and what may be read from them.
 
+use crate::add;
 use hdrhistogram::Histogram;
 
 /// Longest latency a histogram holds; longer ones are counted as overflow, not clamped unseen.
@@ -83,15 +84,7 @@ impl LatencySet {
 
     /// Adds another run's or thread's samples. Percentiles are never averaged.
     pub fn merge(&mut self, other: &LatencySet) {
-        for (into, from) in [
-            (&mut self.response, &other.response),
-            (&mut self.service, &other.service),
-            (&mut self.lateness, &other.lateness),
-        ] {
-            into.add(from).expect("all histograms have the same bounds");
-        }
-        self.overflow += other.overflow;
-        self.negative += other.negative;
+        add!(self, other, response service lateness overflow negative);
     }
 }
 

@@ -306,6 +306,11 @@ impl Workload {
         self.publishers + if matches!(self.kind, Kind::Churn | Kind::Sink) { 0 } else { self.subscribers }
     }
 
+    /// The known processes of its servers.
+    pub fn pids(&self, first: Option<u32>) -> Vec<u32> {
+        first.into_iter().chain(self.other_nodes.iter().filter_map(|node| node.pid)).collect()
+    }
+
     /// A driver's part of an amount. The parts differ by at most one, and add up to the whole.
     pub fn share_of(&self, amount: u64, driver: usize) -> u64 {
         let drivers = self.driver_cores.len() as u64;

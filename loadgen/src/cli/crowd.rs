@@ -1,7 +1,7 @@
 //! The flags of `crowd`.
 
 use super::shared::resolve;
-use super::transport::TransportArgs;
+use super::transport::{Protocol, TransportArgs};
 use crate::crowd::Plan;
 use crate::dialect::Dialect;
 use crate::launcher::{Program, ServerPlan};
@@ -28,7 +28,7 @@ pub struct CrowdArgs {
 
 impl CrowdArgs {
     pub fn trial(&self) -> Result<Trial, String> {
-        let dialect = self.transport.dialect();
+        let TransportArgs { dialect: protocol @ Protocol { dialect, .. }, ref security } = self.transport;
         if dialect == Dialect::MqttSessions {
             return Err("crowd does not support --dialect mqtt-sessions: use mqtt-qos1".to_owned());
         }
@@ -38,11 +38,8 @@ impl CrowdArgs {
             pid: self.server_pid,
             ..ServerPlan::new(program, crate::cores::allowed()[0].to_string())
         };
-        let transport = self.transport.transport(self.address.as_deref())?;
-        Ok(Trial::new(
-            Job::Messages,
-            server,
-            Workload { dialect, transport, ..Workload::named("crowd".to_owned()) },
-        ))
+        let transport = security.transport(protocol, self.address.as_deref())?;
+        let workload = Workload { dialect, transport, ..Workload::named("crowd".to_owned()) };
+        Ok(Trial::new(Job::Messages, server, workload))
     }
 }

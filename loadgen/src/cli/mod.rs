@@ -3,7 +3,6 @@
 
 mod ab;
 mod compare;
-mod conclusion;
 mod crowd;
 mod demo;
 mod fleet;
@@ -202,7 +201,7 @@ pub fn main() -> ExitCode {
         Some(Sub::Validate(args)) => args.run(),
         Some(Sub::Completions { shell }) => Ok(print(&manual::completions(command(), *shell))),
         Some(Sub::Man) => Ok(print(&manual::man_page(command()))),
-        None => conclusion::measure_and_conclude(&cli.run.trial()?, &cli.run.shared.output),
+        None => cli.run.shared.output.conclude(&cli.run.trial()?),
     });
     // The other commands print runs, and a run carries its own builds.
     let has_plain_figures = match &cli.command {

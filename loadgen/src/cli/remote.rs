@@ -36,14 +36,14 @@ pub struct RemoteArgs {
 impl RemoteArgs {
     /// Completes a trial that the other flags describe.
     pub fn apply(&self, mut trial: Trial) -> Result<Trial, String> {
-        if let Some(prefix) = &self.server_via {
+        if let Some(prefix) = self.server_via.clone() {
             if prefix.trim().is_empty() {
                 return Err("--server-via is empty: give a command such as 'ssh HOST'".to_owned());
             }
             if trial.server.unix && trial.server.address.is_none() {
                 return Err("--unix and --shm do not reach another host: remove --server-via".to_owned());
             }
-            trial.remote.via = Some(Arc::new(Via::new(prefix, self.server_ip)));
+            trial.remote.via = Some(Arc::new(Via { prefix, ip: self.server_ip, ..Via::default() }));
         }
         let Some(url) = &self.admin else { return Ok(trial) };
         let (scheme, rest) = url.split_once("://").unwrap_or(("", url));

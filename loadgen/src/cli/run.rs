@@ -109,7 +109,8 @@ impl RunArgs {
             let Workload { warm_up, duration, count, payload, .. } = self.workload.clone();
             let own = Workload { warm_up, duration, count, payload, ..Workload::named(name_of(kind)) };
             let server = ServerPlan { storage: Storage::Temporary, ..server };
-            self.shared.trial(job, own, self.dialect.with_nats(), &self.process, server)?
+            let protocol = Protocol { dialect: Dialect::Nats, ..self.dialect };
+            self.shared.trial(job, own, protocol, &self.process, server)?
         };
         let workload = &mut trial.workload;
         if self.closed {
@@ -146,7 +147,7 @@ impl RunArgs {
             ("--address with several nodes", addresses > 1 && is_stream),
             ("--unix or --shm", self.unix || self.shm),
             ("--production", self.production),
-            ("--dialect", !matches!(self.dialect.dialect(), Dialect::Native | Dialect::Nats)),
+            ("--dialect", !matches!(self.dialect.dialect, Dialect::Native | Dialect::Nats)),
             ("an option of lanes or groups", !own.lanes.is_empty() || own.members != plain.members),
         ])
     }

@@ -133,7 +133,7 @@ impl SharedArgs {
         server: ServerPlan,
     ) -> Result<Trial, String> {
         let (addresses, pids) = (self.addresses(), &self.server_pid);
-        let (dialect, first) = (protocol.dialect(), addresses.first().copied());
+        let (dialect, first) = (protocol.dialect, addresses.first().copied());
         if addresses.len() > 1 && !matches!(dialect, Dialect::Native | Dialect::Nats) {
             return Err("several addresses require --dialect native or nats".to_owned());
         }

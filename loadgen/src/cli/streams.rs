@@ -1,6 +1,5 @@
 //! The flags of `streams`, `streams-scale` and `streams-capacity`.
 
-use super::conclusion::measure_and_conclude;
 use super::given::{CONNECTION, Given, first_of};
 use super::shared::{SharedArgs, StoreArgs, for_stores};
 use super::transport::Protocol;
@@ -77,7 +76,7 @@ impl StreamsArgs {
         if let Some(after) = self.crash_after {
             return streams::crash(&self.plan, &trial.workload, &self.common.site()?, after, self.rounds);
         }
-        measure_and_conclude(&trial, &self.shared.output)
+        self.shared.output.conclude(&trial)
     }
 
     fn trial(&self) -> Result<Trial, String> {

@@ -1,6 +1,5 @@
 //! The flags of `tasks`.
 
-use super::conclusion::measure_and_conclude;
 use super::given::{CONNECTION, Given, first_of};
 use super::shared::{SharedArgs, StoreArgs, for_stores};
 use super::transport::Protocol;
@@ -73,7 +72,7 @@ impl TasksArgs {
     pub fn run(&self) -> Result<ExitCode, String> {
         let trial = self.trial()?;
         self.store.say_sync_time(&trial)?;
-        measure_and_conclude(&trial, &self.shared.output)
+        self.shared.output.conclude(&trial)
     }
 
     pub fn trial(&self) -> Result<Trial, String> {

@@ -20,9 +20,9 @@ pub struct TransportArgs {
 /// A value of `--dialect`: the dialect, and what must carry it.
 #[derive(Clone, Copy, Debug)]
 pub struct Protocol {
-    dialect: Dialect,
-    has_websocket: bool,
-    needs_tls: bool,
+    pub dialect: Dialect,
+    pub has_websocket: bool,
+    pub needs_tls: bool,
 }
 
 /// TLS and the login.
@@ -73,27 +73,8 @@ pub fn dialects() -> impl TypedValueParser<Value = Protocol> {
         })
 }
 
-impl TransportArgs {
-    pub fn dialect(&self) -> Dialect {
-        self.dialect.dialect
-    }
-
-    pub fn transport(&self, address: Option<&str>) -> Result<Transport, String> {
-        self.security.transport(self.dialect, address)
-    }
-}
-
 impl Protocol {
     pub const NATS: Protocol = Protocol { dialect: Dialect::Nats, has_websocket: false, needs_tls: false };
-
-    pub fn dialect(self) -> Dialect {
-        self.dialect
-    }
-
-    /// The NATS protocol, over what carries this one.
-    pub fn with_nats(self) -> Protocol {
-        Protocol { dialect: Dialect::Nats, ..self }
-    }
 }
 
 impl SecurityArgs {

@@ -82,10 +82,11 @@ impl ValidateArgs {
     }
 
     fn trial(&self, &(name, flags): &(&str, &str)) -> Result<Trial, String> {
-        let (address, dialect) = (self.address.as_deref(), self.transport.dialect());
+        let (address, dialect) = (self.address.as_deref(), self.transport.dialect.dialect);
         let mut trial = read(flags)?;
         (trial.workload.name, trial.workload.prefix) = (name.to_owned(), self.prefix.clone());
-        (trial.workload.dialect, trial.workload.transport) = (dialect, self.transport.transport(address)?);
+        trial.workload.dialect = dialect;
+        trial.workload.transport = self.transport.security.transport(self.transport.dialect, address)?;
         if trial.workload.count.is_none() {
             trial.workload.duration = self.duration;
         }

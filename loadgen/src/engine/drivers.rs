@@ -4,7 +4,7 @@ use super::supervisor::{Outcome, supervise};
 use crate::client::Client;
 use crate::interrupts;
 use crate::meter::{ABORTED, Meter, Recorder, Shared, Window};
-use crate::observer::Observer;
+use crate::observer::Bench;
 use crate::outage::Timeline;
 use crate::progress::Reporter;
 use crate::workload::Workload;
@@ -34,9 +34,8 @@ pub struct Stage<'w> {
 /// Calls `drive` on each core. With `counts_answers`, the workload warms up before its [`Stage::begin`], and
 /// a closed loop is measured until its last answer. An error means that the run has no result.
 pub(crate) fn run_drivers<T: Send>(
-    workload: &Workload,
+    bench @ Bench { workload, .. }: Bench<'_>,
     counts_answers: bool,
-    observer: Observer<'_>,
     reporter: &mut Reporter,
     drive: impl Fn(&mut Stage<'_>) -> Result<T, String> + Sync,
 ) -> Result<(Outcome, Vec<T>), String> {
@@ -64,9 +63,9 @@ pub(crate) fn run_drivers<T: Send>(
         let threads = Vec::from_iter((0..workload.driver_cores.len()).map(start));
         shared.prepared.wait();
         if !shared.stop.load(Ordering::Relaxed) {
-            reporter.connected();
+            reporter.on_connected.inspect(|wait| wait());
         }
-        let outcome = supervise(workload, &shared, (window, awaits_drivers), observer, reporter);
+        let outcome = supervise(bench, &shared, (window, awaits_drivers), reporter);
         shared.observed.get_or_init(|| ());
         let ended =
             threads.into_iter().map(|thread| thread.join().map_err(|_| "a driver thread panicked")?);

@@ -7,13 +7,13 @@
 use crate::client::{Client, DRILL_PATIENCE, Endpoint, NO_RESPONDERS, PATIENCE, REFUSED};
 use crate::dialect::{Dialect, mqtt};
 use crate::interrupts::{self, Guard};
+use crate::launcher::is_refused_at;
 use crate::words::tell;
 use ringbolt_protocol::tasks::{Verb, headers};
 use ringbolt_ring::Address;
 use serde_json::Value;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, Read, Write};
 use std::net::TcpStream;
-use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 const STREAM_NOT_FOUND: u64 = 10_059;
@@ -115,7 +115,10 @@ impl<'w> Leftovers<'w> {
     fn await_node(&self, node: &Endpoint, began: Instant) -> Result<(), String> {
         let address = &node.address;
         for attempt in 0.. {
-            match Client::probe(node, DRILL_PATIENCE).err().filter(|_| !has_ended(address)) {
+            match Client::probe(node, DRILL_PATIENCE)
+                .err()
+                .filter(|_| !is_refused_at(address, DRILL_PATIENCE))
+            {
                 None => break,
                 Some(error) if error.contains(REFUSED) || began.elapsed() > STALL_PATIENCE => {
                     return Err(format!("{address} may store unanswered jobs when it returns ({error})"));
@@ -155,15 +158,6 @@ impl Drop for Leftovers<'_> {
     }
 }
 
-/// A node that refuses connections has ended, and its sockets with it. A silent one may only be busy.
-fn has_ended(address: &Address) -> bool {
-    let reached = match address {
-        Address::Inet(address) => TcpStream::connect_timeout(address, DRILL_PATIENCE).map(drop),
-        Address::Unix(path) => UnixStream::connect(path).map(drop),
-    };
-    reached.is_err_and(|error| matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::NotFound))
-}
-
 /// Removes the items through each node in turn, as long as one of them runs and none refuses.
 fn insist<T>(
     nodes: &[Endpoint],
@@ -186,7 +180,7 @@ fn insist<T>(
             Ok(())
         });
         if let Err(error) = removed {
-            ended = if has_ended(&node.address) { ended + 1 } else { 0 };
+            ended = if is_refused_at(&node.address, DRILL_PATIENCE) { ended + 1 } else { 0 };
             let is_refused = error.contains(REFUSED) || error.contains(NO_RESPONDERS);
             if is_refused || ended == nodes.len() || progress_at.elapsed() > PATIENCE {
                 return Err(error);

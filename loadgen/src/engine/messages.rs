@@ -4,8 +4,10 @@ use super::drivers::{Stage, run_drivers};
 use super::leftovers::Leftovers;
 use super::supervisor::Outcome;
 use crate::client::{Client, Endpoint, Layout, Life, Place, Waiting, await_cluster};
-use crate::observer::Observer;
+use crate::launcher::Tenure;
+use crate::observer::Bench;
 use crate::progress::Reporter;
+use crate::remote::Remote;
 use crate::workload::{Kind, Workload};
 use crate::{interrupts, production};
 use ringbolt_driver::messages::{Messages, Scene, durable_streams};
@@ -24,17 +26,22 @@ enum Party {
     Receiver(u32),
 }
 
-/// Runs a workload to its end.
+/// Runs a workload to its end. It is the library's entry point, for a server that runs.
 pub fn run(
     workload: &Workload,
     address: &Address,
-    observer: Observer<'_>,
+    server_pid: Option<u32>,
     reporter: &mut Reporter,
 ) -> Result<Outcome, String> {
-    let (scene, nodes) = (Scene::new(workload), Endpoint::all(workload, address));
-    let mut leftovers = Leftovers::new(&nodes, true, durable_streams(workload), None);
-    let drive = |stage: &mut Stage<'_>| drive(&scene, &nodes, stage);
-    let (mut outcome, mut spreads) = run_drivers(workload, false, observer, reporter, drive)?;
+    let (nodes, remote) = (&Endpoint::all(workload, address), &Remote::default());
+    run_messages(Bench { workload, nodes, remote, pid: server_pid, tenure: Tenure::Shared }, reporter)
+}
+
+pub(crate) fn run_messages(bench: Bench<'_>, reporter: &mut Reporter) -> Result<Outcome, String> {
+    let (scene, Bench { workload, nodes, .. }) = (Scene::new(bench.workload), bench);
+    let mut leftovers = Leftovers::new(nodes, true, durable_streams(workload), None);
+    let drive = |stage: &mut Stage<'_>| drive(&scene, nodes, stage);
+    let (mut outcome, mut spreads) = run_drivers(bench, false, reporter, drive)?;
     let mut all = spreads.pop().unwrap_or_default();
     for other in spreads {
         let twice: u64 = all.iter_mut().zip(&other).map(|(into, from)| into.merge(from)).sum();

@@ -8,7 +8,6 @@ use crate::client::{Client, Endpoint, PATIENCE, SILENT};
 use crate::dialect::Dialect;
 use crate::workload::{Kind, Workload};
 use ringbolt_driver::messages::is_durable;
-use ringbolt_ring::Address;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -16,11 +15,11 @@ use std::time::Duration;
 const REFUSAL_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// An error if the server does not admit the run, and a warning if another client can disturb it.
-pub(crate) fn find_strangers(workload: &Workload, address: &Address) -> Result<Option<String>, String> {
+pub(crate) fn find_strangers(workload: &Workload, node: &Endpoint) -> Result<Option<String>, String> {
     if !matches!(workload.dialect, Dialect::Native | Dialect::Nats) {
         return Ok(None);
     }
-    let mut probe = Client::probe(&Endpoint::all(workload, address)[0], PATIENCE)?;
+    let mut probe = Client::probe(node, PATIENCE)?;
     // Subscribers can take messages only from a group, and a durable one has a name that nobody else knows.
     let is_exposed = matches!(workload.kind, Kind::Queue | Kind::Request) && !is_durable(workload);
     let subject = workload.subject(0);

@@ -6,9 +6,8 @@
 use crate::host::{Activity, ProcessUsage};
 use crate::interrupts;
 use crate::meter::{ABORTED, Recorder, Shared, Window};
-use crate::observer::{Observed, Observer};
+use crate::observer::{Bench, Observed, Observer};
 use crate::progress::Reporter;
-use crate::workload::Workload;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -38,12 +37,13 @@ pub struct Outcome {
 /// Starts the clock and releases the drivers, then watches until the end. The drivers can end the measured
 /// part sooner. With `awaits_drivers`, only they end it.
 pub(super) fn supervise(
-    workload: &Workload,
+    bench: Bench<'_>,
     shared: &Shared,
     (window, awaits_drivers): (Window, bool),
-    mut observer: Observer<'_>,
+
     reporter: &mut Reporter,
 ) -> Result<Outcome, String> {
+    let (workload, mut observer) = (bench.workload, Observer::new(bench));
     let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let epoch = Instant::now();
     if !shared.stop.load(Ordering::Relaxed) {
@@ -85,7 +85,7 @@ pub(super) fn supervise(
         let after = Activity::now();
         activity.push(after.since(&before));
         before = after;
-        reporter.interval(&shared.drivers, (at - window.start) as f64 / 1e9);
+        reporter.interval(shared, (at - window.start) as f64 / 1e9);
         let counted = workload.count.is_some_and(|count| shared.sum(|driver| &driver.sent) >= count);
         if shared.stop.load(Ordering::Relaxed) || counted || at < next {
             break;

@@ -82,7 +82,7 @@ pub fn measure(members: &[Member], servers: &Reached, reporter: &Reporter) -> Re
         let job = Job {
             arguments: member.arguments.clone(),
             prefix: member.trial.workload.prefix.clone(),
-            server: servers.is_started().then(|| (servers.address().to_string(), servers.pid())),
+            server: (!servers.started.is_empty()).then(|| (servers.address.to_string(), servers.pid)),
             token: member.trial.server.token.clone(),
             cores: member.local_cores(),
         };

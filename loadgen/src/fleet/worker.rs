@@ -52,10 +52,12 @@ pub fn serve(parse: fn(&[String]) -> Result<Trial, String>) -> Result<ExitCode, 
         interrupts::raise();
         RELEASED.get_or_init(|| ());
     });
-    let run = trial.measure(&mut Reporter::starting_after(|| {
+    let mut reporter = Reporter::new(true);
+    reporter.on_connected = Some(|| {
         say(format_args!("{READY}\n"));
         RELEASED.wait();
-    }))?;
+    });
+    let run = trial.measure(&mut reporter)?;
     say(format_args!("{}\n", serde_json::to_string(&run).map_err(|error| error.to_string())?));
     Ok(ExitCode::SUCCESS)
 }

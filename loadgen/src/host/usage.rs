@@ -39,19 +39,9 @@ impl ProcessUsage {
         Ok(ProcessUsage { cpu_seconds, thread_seconds, error_seconds, ..usage })
     }
 
-    /// Of several processes together. `None` if there are none, or one cannot be read.
-    pub fn sum(pids: &[u32]) -> Option<ProcessUsage> {
-        let each: Vec<_> = pids.iter().map(|&pid| ProcessUsage::read(pid).ok()).collect::<Option<_>>()?;
-        each.into_iter().reduce(ProcessUsage::plus)
-    }
-
-    pub fn plus(self, other: ProcessUsage) -> ProcessUsage {
-        ProcessUsage {
-            cpu_seconds: self.cpu_seconds + other.cpu_seconds,
-            resident_bytes: self.resident_bytes + other.resident_bytes,
-            thread_seconds: self.thread_seconds + other.thread_seconds,
-            error_seconds: self.error_seconds + other.error_seconds,
-        }
+    pub fn plus(mut self, other: ProcessUsage) -> ProcessUsage {
+        ringbolt_driver::add!(self, other, cpu_seconds resident_bytes thread_seconds error_seconds);
+        self
     }
 
     /// CPU time since then, and memory now. The ticks count only where they show threads that have ended.

@@ -30,7 +30,7 @@ pub struct Launch {
     dialect: Dialect,
     is_unix: bool,
     /// Of the listener that is driven. The others stay on loopback.
-    ip: IpAddr,
+    pub(crate) ip: IpAddr,
     /// ringbolt-server admits only the clients that present it.
     pub(super) token: Option<String>,
     websocket: bool,
@@ -40,8 +40,8 @@ pub struct Launch {
     pub(super) storage: Storage,
     /// The server's place in a cluster, and the cluster address of each node.
     pub(super) cluster: Option<(usize, Vec<SocketAddr>)>,
-    /// The words before the program.
-    wrapper: Vec<String>,
+    /// A command before the program, which must replace itself with the words that follow.
+    pub(crate) wrapper: Vec<String>,
 }
 
 /// Where a started server gets a new directory for its streams.
@@ -118,15 +118,6 @@ impl Launch {
             return Err("--unix cannot be combined with TLS or WebSocket".to_owned());
         }
         Ok(Launch { is_unix: true, ..self })
-    }
-
-    pub(crate) fn on_ip(self, ip: IpAddr) -> Launch {
-        Launch { ip, ..self }
-    }
-
-    /// The server is started by this command, which must replace itself with the words that follow.
-    pub(crate) fn wrapped_in(self, wrapper: Vec<String>) -> Launch {
-        Launch { wrapper, ..self }
     }
 
     /// Chooses the port, and writes the configuration to `files`. The limits at which a peer would drop

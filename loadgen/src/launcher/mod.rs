@@ -12,8 +12,8 @@ mod running;
 mod watchdog;
 
 pub use launch::{Launch, Storage};
-pub use plan::{Reached, ServerPlan};
+pub use plan::{Reached, ServerPlan, Tenure};
 pub use process::ServerProcess;
 pub use program::Program;
 pub(crate) use program::{installed, on_path};
-pub(crate) use running::{attach, is_local};
+pub(crate) use running::{attach, is_local, is_refused_at};

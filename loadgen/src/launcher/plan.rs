@@ -31,9 +31,21 @@ pub struct ServerPlan {
 /// Servers that are ready for a run. It owns those that were started for it, and stops them when dropped.
 #[derive(Debug)]
 pub struct Reached {
-    started: Vec<ServerProcess>,
-    address: Address,
-    pid: Option<u32>,
+    pub started: Vec<ServerProcess>,
+    /// Of the first node, and its process if that belongs to this host.
+    pub address: Address,
+    pub pid: Option<u32>,
+    pub tenure: Tenure,
+}
+
+/// How long the server of a run lives, which decides what the run has to remove.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Tenure {
+    OneRun,
+    /// The generator has started it for a search or a sweep.
+    Series,
+    /// It has other users, and outlasts the command.
+    Shared,
 }
 
 impl ServerPlan {
@@ -69,21 +81,15 @@ impl ServerPlan {
         }
     }
 
-    /// How the first node starts, if it has no others.
-    pub(crate) fn launch(&self, dialect: Dialect, transport: &Transport) -> Result<Launch, String> {
-        self.launch_on(&self.cores, dialect, transport)
-    }
-
     /// How each node starts.
     pub(crate) fn launches(&self, dialect: Dialect, transport: &Transport) -> Result<Vec<Launch>, String> {
-        if self.other_cores.is_empty() {
-            return Ok(vec![self.launch(dialect, transport)?]);
-        }
-        let routes: Vec<SocketAddr> = self.node_cores().map(|_| free_address()).collect::<Result<_, _>>()?;
+        let in_cluster = self.node_cores().filter(|_| !self.other_cores.is_empty());
+        let routes: Vec<SocketAddr> = in_cluster.map(|_| free_address()).collect::<Result<_, _>>()?;
         let launch = |(node, cores)| {
-            let mut launch = self.launch_on(cores, dialect, transport)?;
-            launch.cluster = Some((node, routes.clone()));
-            Ok(launch)
+            let mut launch = Launch::new(self.program.clone(), cores, dialect, transport)?;
+            (launch.storage, launch.token) = (self.storage.clone(), self.token.clone());
+            launch.cluster = (!routes.is_empty()).then(|| (node, routes.clone()));
+            if self.unix { launch.on_unix_socket() } else { Ok(launch) }
         };
         self.node_cores().enumerate().map(launch).collect()
     }
@@ -95,32 +101,6 @@ impl ServerPlan {
 
     fn node_cores(&self) -> impl Iterator<Item = &str> {
         [&self.cores].into_iter().chain(&self.other_cores).map(String::as_str)
-    }
-
-    fn launch_on(&self, cores: &str, dialect: Dialect, transport: &Transport) -> Result<Launch, String> {
-        let mut launch = Launch::new(self.program.clone(), cores, dialect, transport)?;
-        (launch.storage, launch.token) = (self.storage.clone(), self.token.clone());
-        if self.unix { launch.on_unix_socket() } else { Ok(launch) }
-    }
-}
-
-impl Reached {
-    pub(crate) fn new(started: Vec<ServerProcess>, address: Address, pid: Option<u32>) -> Reached {
-        Reached { started, address, pid }
-    }
-
-    /// Of the first node.
-    pub fn address(&self) -> &Address {
-        &self.address
-    }
-
-    /// Of the first node, if that is a process of this host.
-    pub fn pid(&self) -> Option<u32> {
-        self.pid
-    }
-
-    pub fn is_started(&self) -> bool {
-        !self.started.is_empty()
     }
 }
 

@@ -2,13 +2,9 @@
 
 use super::launch::{Launch, Listener};
 use super::watchdog::Watchdog;
-use crate::client::Endpoint;
-use crate::dialect::Dialect;
 use crate::host::{Link, Order};
 use crate::interrupts::{self, Guard, await_exit, kill_and_collect};
 use crate::parse::parse_address;
-use crate::transport::Transport;
-use crate::workload::PREFIX;
 use ringbolt_ring::Address;
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::thread::{CpuSet, sched_setaffinity};
@@ -215,12 +211,4 @@ fn spawn_on(mut command: Command, cores: &[usize]) -> io::Result<Child> {
         command.spawn()
     });
     thread.join().map_err(|_| io::Error::other("the starting thread panicked"))?
-}
-
-impl From<&ServerProcess> for Endpoint {
-    /// For a NATS server that the generator has started without TLS.
-    fn from(server: &ServerProcess) -> Endpoint {
-        let (address, transport) = (server.address().clone(), Transport::default());
-        Endpoint { address, dialect: Dialect::Nats, transport, prefix: PREFIX.to_owned() }
-    }
 }

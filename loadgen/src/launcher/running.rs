@@ -54,11 +54,13 @@ pub fn is_local(address: &Address) -> bool {
 
 /// An address that leads into a container may have no listener here, so a connection has the last word.
 fn is_absent(address: &Address) -> bool {
-    if !listeners(std::process::id(), address).is_empty() {
-        return false;
-    }
+    listeners(std::process::id(), address).is_empty() && is_refused_at(address, START_TIME_MAX)
+}
+
+/// A server that refuses connections has ended, and its sockets with it. A silent one may only be busy.
+pub fn is_refused_at(address: &Address, patience: Duration) -> bool {
     let error = match address {
-        Address::Inet(address) => TcpStream::connect_timeout(address, START_TIME_MAX).err(),
+        Address::Inet(address) => TcpStream::connect_timeout(address, patience).err(),
         Address::Unix(path) => UnixStream::connect(path).err(),
     };
     error.is_some_and(|error| matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::NotFound))

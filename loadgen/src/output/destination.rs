@@ -1,18 +1,18 @@
 //! Where a command's results go.
 
 use super::about;
-use super::files::write_all;
-use super::phrases::{grouped, time};
+use super::phrases::{PERCENTILES, grouped, time};
 use super::report::Report;
+use super::run::{table, write_all};
 use crate::builds::Builds;
 use crate::progress::Reporter;
 use crate::result::RunResult;
-use crate::words::say;
+use crate::trial::Trial;
+use crate::words::{say, verdict};
 use std::fmt::Display;
 use std::fs;
 use std::path::{Path, PathBuf};
-
-pub const PERCENTILES: [(&str, f64); 3] = [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)];
+use std::process::ExitCode;
 
 /// `--out` and `--quiet`. Every command writes through it, so all word a failure and a success alike, and
 /// none has to ask whether it has a directory.
@@ -47,6 +47,18 @@ impl Destination {
         if let Some(directory) = &self.out {
             say(format_args!("written to {}\n", directory.join(name).components().as_path().display()));
         }
+    }
+
+    /// Measures a run of any kind, prints its result, and writes its files.
+    pub fn conclude(&self, trial: &Trial) -> Result<ExitCode, String> {
+        let run = &trial.measure(&mut self.reporter())?;
+        if let Some(own) = run.particulars.as_ref().filter(|own| !own.text.is_empty()) {
+            say(format_args!("{}\n", own.text));
+        }
+        say(table(run));
+        self.write(|directory| write_all(directory, run).and_then(|()| crate::tasks::write(directory, run)))?;
+        self.announce("");
+        Ok(verdict(run.verdict.pass))
     }
 
     /// The one report of runs side by side, such as phases or the steps of a sweep. It prints their table and

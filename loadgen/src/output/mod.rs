@@ -3,7 +3,6 @@
 pub(crate) mod about;
 pub(crate) mod chart;
 mod destination;
-mod files;
 pub(crate) mod header;
 pub mod hgrm;
 pub mod hlog;
@@ -13,10 +12,9 @@ mod run;
 pub(crate) mod timeline;
 
 pub(crate) use crate::files::write_json;
-pub(crate) use destination::{Destination, PERCENTILES};
-pub use files::write_all;
+pub(crate) use destination::Destination;
+pub(crate) use phrases::{PERCENTILES, item, percentile};
 pub use phrases::{grouped, summary, time, workload};
-pub(crate) use phrases::{item, percentile};
 pub(crate) use report::{Report, bar};
 pub(crate) use run::remarks;
-pub use run::table;
+pub use run::{table, write_all};

@@ -5,6 +5,8 @@ use crate::result::RunResult;
 use hdrhistogram::Histogram;
 use indicatif::HumanCount;
 
+pub const PERCENTILES: [(&str, f64); 3] = [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)];
+
 /// Thousands apart: 1 234 567.
 pub fn grouped(number: f64) -> String {
     let sign = if number < 0.0 { "-" } else { "" };

@@ -1,16 +1,18 @@
-//! One run, as a table for a terminal and as a page. The page opens with a headline and the circumstances, so
-//! that it needs no covering note.
+//! One run, as a table for a terminal, as a page and as files. The page opens with a headline and the
+//! circumstances, so that it needs no covering note.
 
-use super::about;
 use super::chart::{Chart, tail_of};
+use super::header::Header;
 use super::phrases::{grouped, item, percentile, time, workload};
 use super::report::Report;
 use super::timeline::{self, Timeline};
+use super::{about, hgrm, hlog};
 use crate::histogram::{LatencySet, QUANTILES, quantile};
 use crate::outage::Outage;
 use crate::result::{Lane, RunResult, decode};
 use hdrhistogram::Histogram;
 use std::io;
+use std::path::Path;
 
 /// A run that flaps has many outages. `run.json` lists them all.
 const OUTAGES_MAX: usize = 20;
@@ -210,4 +212,14 @@ fn describe(outage: &Outage) -> String {
         "{address} at {start_seconds:.1} s for {:.0} ms; {connections} connections moved, {lost} lost",
         seconds * 1e3
     )
+}
+
+/// Writes `run.json`, `run.hlog`, `run.hgrm` (response times) and `report.html`.
+pub fn write_all(directory: &Path, run: &RunResult) -> io::Result<()> {
+    std::fs::create_dir_all(directory)?;
+    run.save(&directory.join("run.json"))?;
+    std::fs::write(directory.join("run.hlog"), hlog::render(run)?)?;
+    let table = hgrm::render(&run.latency.decode()?.response) + &Header::of(run).comments();
+    std::fs::write(directory.join("run.hgrm"), table)?;
+    std::fs::write(directory.join("report.html"), page(run)?)
 }

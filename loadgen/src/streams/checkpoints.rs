@@ -2,7 +2,7 @@
 
 use crate::client::Client;
 use crate::histogram::{new_histogram, quantile};
-use crate::metrics::Metrics;
+use crate::remote::Remote;
 use hdrhistogram::Histogram;
 use ringbolt_driver::streams::Publisher;
 use std::net::SocketAddr;
@@ -75,7 +75,7 @@ impl Checkpoints {
 }
 
 pub fn read(admin: SocketAddr) -> Result<Reading, String> {
-    let metrics = Metrics::read(admin)?;
+    let metrics = Remote::default().metrics(admin)?;
     let checkpoints = metrics.sum("ringbolt_stream_checkpoints_total")?;
     Ok((checkpoints as u64, metrics.sum("ringbolt_stream_checkpointing")? > 0.0))
 }

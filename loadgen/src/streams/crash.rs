@@ -133,7 +133,7 @@ fn live(
     client.press(&mut traffic, load / 4)?;
     server.kill();
     // What it said before it died counts.
-    let ended = client.wait_until(&mut traffic, |_| false);
+    let ended = client.settle(&mut traffic);
     if client.open_node().is_some() {
         ended?;
     }
@@ -228,7 +228,7 @@ impl Traffic<'_> {
         writer.store.check(sequence, message.subject, message.payload)?;
         self.pullers[place].owed = self.pullers[place].owed.checked_sub(1)?;
         self.ledgers[place].deliver(sequence, self.round);
-        session.send(message.reply?, Some((ACKED, sequence * count + place as u64)), b"+ACK");
+        session.send(message.reply?, Some((ACKED, sequence * count + place as u64)), b"", b"+ACK");
         Some(())
     }
 }

@@ -8,7 +8,8 @@ use super::plan::{Operation, Plan};
 use crate::client::{Client, Endpoint, Load, Waiting};
 use crate::engine::{Leftovers, Stage, run_drivers};
 use crate::judge::judge_load;
-use crate::observer::Observer;
+use crate::launcher::Tenure;
+use crate::observer::Bench;
 use crate::parse::name_of;
 use crate::progress::Reporter;
 use crate::result::{Particulars, RunResult};
@@ -16,41 +17,32 @@ use crate::workload::{Pacing, Workload};
 use ringbolt_driver::streams::{
     BatchPublisher, Consumer, Get, Getter, Passes, Publisher, Reader, Resume, Store, Watch, fill,
 };
-use ringbolt_ring::Address;
 use serde_json::{Value, json};
 use std::time::Duration;
 
 /// An open loop stops sending while so many requests are unanswered. Their delay still counts.
 const OPEN_WINDOW: u64 = 1 << 16;
 
-/// `is_shared`: the server has other users, and outlasts the run.
-pub(crate) fn measure(
-    plan: &Plan,
-    workload: &Workload,
-    is_shared: bool,
-    address: &Address,
-    observer: Observer<'_>,
-    reporter: &mut Reporter,
-) -> Result<RunResult, String> {
-    let drivers = workload.driver_cores.len();
+pub(crate) fn measure(plan: &Plan, bench: Bench<'_>, reporter: &mut Reporter) -> Result<RunResult, String> {
+    let (Bench { workload, nodes, .. }, drivers) = (bench, bench.workload.driver_cores.len());
     let plan = &Plan { streams: plan.streams.max(drivers as u16), ..plan.clone() };
-    let (nodes, all) = (Endpoint::all(workload, address), plan.stores(workload));
+    let (all, is_shared) = (plan.stores(workload), bench.tenure == Tenure::Shared);
     let drive = |stage: &mut Stage<'_>| {
         let stores = &all[stage.number * all.len() / drivers..(stage.number + 1) * all.len() / drivers];
-        let mut client = Client::connect_to_shard(&nodes, plan.shard)?;
+        let mut client = Client::connect_to_shard(nodes, plan.shard)?;
         let names = stores.iter().map(|store| store.name.clone()).collect();
-        let mut leftovers = Leftovers::new(&nodes, is_shared, names, None);
+        let mut leftovers = Leftovers::new(nodes, is_shared, names, None);
         stores.iter().try_for_each(|store| store.create(&mut client))?;
         if let Some(node) = &plan.leader {
             stores.iter().try_for_each(|store| move_leader(store, &mut client, node))?;
         }
         let share = stores.len() as f64 / all.len() as f64;
-        let mut run = Run { plan, workload, nodes: &nodes, stage, share, client, checkpoints: None };
+        let mut run = Run { plan, workload, nodes, stage, share, client, checkpoints: None };
         let (fault, checkpoints) = (run.workload(stores).err(), run.checkpoints.take());
         drop(run);
         Ok(([fault, leftovers.remove()], checkpoints))
     };
-    let (outcome, mut found) = run_drivers(workload, true, observer, reporter, drive)?;
+    let (outcome, mut found) = run_drivers(bench, true, reporter, drive)?;
     let checkpoints = found[0].1.take();
     let faults = found.into_iter().flat_map(|(faults, _)| faults).flatten().collect();
     let batch = match (plan.workload, plan.get) {
@@ -59,7 +51,7 @@ pub(crate) fn measure(
         _ => plan.batch,
     };
     let workload = &Workload { batch: batch as u32, ..workload.clone() };
-    let mut run = judge_load(&name_of(plan.workload), workload, address, outcome, faults);
+    let mut run = judge_load(&name_of(plan.workload), Bench { workload, ..bench }, outcome, faults);
     (run.workload.connections, run.workload.publishers) = (drivers as u32, drivers as u32);
     run.workload.subscribers = 0;
     if run.usage.server.is_some() && usize::from(plan.replicas) > nodes.len() {

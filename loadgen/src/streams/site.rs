@@ -7,6 +7,7 @@ use crate::host::ProcessUsage;
 use crate::launcher::{ServerPlan, ServerProcess};
 use crate::transport::Transport;
 use crate::words::{say, verdict};
+use crate::workload::PREFIX;
 use hdrhistogram::Histogram;
 use ringbolt_driver::streams::Store;
 use std::process::ExitCode;
@@ -21,10 +22,11 @@ pub struct Site {
 }
 
 impl Site {
-    /// See [`crate::launcher::Launch::wrapped_in`].
+    /// See [`crate::launcher::Launch::wrapper`].
     pub(super) fn start(&self, wrapper: Vec<String>) -> Result<ServerProcess, String> {
-        let launch = self.server.launch(Dialect::Nats, &Transport::default())?;
-        let server = ServerProcess::start(&launch.wrapped_in(wrapper))?;
+        let mut launch = self.server.launches(Dialect::Nats, &Transport::default())?.remove(0);
+        launch.wrapper = wrapper;
+        let server = ServerProcess::start(&launch)?;
         cores::warn_of_sharing(&[server.pid()], &[self.driver_core]);
         Ok(server)
     }
@@ -82,4 +84,12 @@ pub(super) fn timed(
     let (worked, meter) = client.aside(Waiting::Yielding, work);
     let (seconds, recorder) = (began.elapsed().as_secs_f64(), meter.into_recorder());
     worked.map(|()| (recorder.counts.delivered as f64 / seconds, recorder.total().response))
+}
+
+impl From<&ServerProcess> for Endpoint {
+    /// For a NATS server that the generator has started without TLS.
+    fn from(server: &ServerProcess) -> Endpoint {
+        let (address, transport) = (server.address().clone(), Transport::default());
+        Endpoint { address, dialect: Dialect::Nats, transport, prefix: PREFIX.to_owned() }
+    }
 }

@@ -3,63 +3,52 @@
 //! Each driver has a queue and workers of its own, because only then does it know the fate of every job.
 
 mod agents;
-mod mix;
 mod plan;
 mod queue;
 mod report;
 mod rig;
 
-pub use crate::client::shard_of;
-pub(crate) use mix::parse_shares;
-pub(crate) use plan::Tenure;
+pub(crate) use plan::parse_shares;
 pub use plan::{Operation, Plan};
 pub(crate) use report::write;
 
-use crate::client::{Endpoint, await_cluster};
+use crate::client::await_cluster;
 use crate::engine::{Leftovers, Outcome, Stage, Tenants, run_drivers};
 use crate::judge::judge_load;
-use crate::observer::Observer;
+use crate::launcher::Tenure;
+use crate::observer::Bench;
 use crate::progress::Reporter;
 use crate::result::RunResult;
-use crate::workload::Workload;
 use queue::Names;
 use report::Report;
 use rig::{Rig, Scene};
 use ringbolt_driver::tasks::jobs::{Figures, Jobs, Queue};
 use ringbolt_driver::tasks::requests::Progress;
-use ringbolt_ring::Address;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
 /// An error means that the run could not start. Later faults are in the result.
-pub(crate) fn measure(
-    plan: &Plan,
-    workload: &Workload,
-    tenure: Tenure,
-    address: &Address,
-    observer: Observer<'_>,
-    reporter: &mut Reporter,
-) -> Result<RunResult, String> {
-    let (nodes, drivers, pid) = (Endpoint::all(workload, address), workload.driver_cores.len(), observer.pid);
+pub(crate) fn measure(plan: &Plan, bench: Bench<'_>, reporter: &mut Reporter) -> Result<RunResult, String> {
+    let (Bench { workload, nodes, tenure, .. }, drivers) = (bench, bench.workload.driver_cores.len());
     plan.check_drivers(workload)?;
-    let scene = |stage: &Stage<'_>| Scene::new(plan, workload, stage.number, &nodes, pid, tenure);
+    let scene = |stage: &Stage<'_>| Scene::new(plan, bench, stage.number);
     let judge = |mut outcome: Outcome, faults| {
         // These drivers sleep, so their CPU time tells how busy they were.
         let cpu_seconds = outcome.generator_cpu_seconds / drivers as f64;
         outcome.recorder.busy_share_max = (1e9 * cpu_seconds / outcome.window.stop as f64).min(1.0);
-        judge_load(&plan.name(), workload, address, outcome, faults)
+        judge_load(&plan.name(), bench, outcome, faults)
     };
     let (mut run, mut particulars) = match plan.is_agent_load() {
         true => {
             let progress = Progress::default();
             let drive = |stage: &mut Stage<'_>| agents::drive(&scene(stage), &progress, stage);
-            let (outcome, reports) = run_drivers(workload, true, observer, reporter, drive)?;
+            let (outcome, reports) = run_drivers(bench, true, reporter, drive)?;
             let particulars = agents::particulars(plan, &reports, &outcome);
             (judge(outcome, reports.into_iter().flat_map(|report| report.faults).collect()), particulars)
         }
         false => {
             let drive = |stage: &mut Stage<'_>| drive(plan, &scene(stage), stage);
-            let (outcome, reports) = run_drivers(workload, true, observer, reporter, drive)?;
+            let (outcome, reports) = run_drivers(bench, true, reporter, drive)?;
             let report = reports.into_iter().reduce(Report::merge).expect("a run has a driver");
             let mut run = judge(outcome, report.faults.clone());
             run.counts.duplicated = report.repeated;

@@ -5,6 +5,7 @@ use crate::histogram::{new_histogram, quantile};
 use crate::output::{grouped, hgrm, summary};
 use crate::result::{Particulars, RunResult, decode, encode};
 use hdrhistogram::Histogram;
+use ringbolt_driver::add;
 use ringbolt_driver::tasks::jobs::Figures;
 use serde_json::{Value, json};
 use std::io;
@@ -52,19 +53,12 @@ pub fn write(directory: &Path, run: &RunResult) -> io::Result<()> {
 impl Report<'_> {
     /// With the report of the next driver.
     pub fn merge(mut self, other: Self) -> Self {
-        self.figures.waiting += other.figures.waiting;
-        self.figures.trip += other.figures.trip;
+        add!(self.figures, other.figures, waiting trip);
+        add!(self, other, jobs lost repeated repeated_results);
         self.figures.workers.extend(other.figures.workers);
         self.faults.extend(other.faults);
-        Report {
-            jobs: self.jobs + other.jobs,
-            seconds: self.seconds.max(other.seconds),
-            lost: self.lost + other.lost,
-            repeated: self.repeated + other.repeated,
-            repeated_results: self.repeated_results + other.repeated_results,
-            stored_results: self.stored_results.zip(other.stored_results).map(|(one, other)| one + other),
-            ..self
-        }
+        let stored_results = self.stored_results.zip(other.stored_results).map(|(one, other)| one + other);
+        Report { seconds: self.seconds.max(other.seconds), stored_results, ..self }
     }
 
     /// The workers of all drivers, each with its time for a job.

@@ -1,11 +1,13 @@
 //! One driver's part in a run of tasks: its names, its connections and its phases.
 
-use super::plan::{Plan, Tenure};
+use super::plan::Plan;
 use crate::client::{Client, Endpoint, Layout, Life, Place, Shard, await_cluster};
 use crate::engine::Stage;
 use crate::host::ProcessUsage;
 use crate::interrupts;
+use crate::launcher::Tenure;
 use crate::meter::Meter;
+use crate::observer::Bench;
 use crate::workload::{Pacing, Workload};
 use std::time::Duration;
 
@@ -33,14 +35,8 @@ pub struct Rig<'p, 's> {
 }
 
 impl<'p> Scene<'p> {
-    pub fn new(
-        plan: &'p Plan,
-        whole: &Workload,
-        driver: usize,
-        nodes: &'p [Endpoint],
-        pid: Option<u32>,
-        tenure: Tenure,
-    ) -> Scene<'p> {
+    pub fn new(plan: &'p Plan, bench: Bench<'p>, driver: usize) -> Scene<'p> {
+        let Bench { workload: whole, nodes, pid, tenure, .. } = bench;
         let mut workload = whole.clone();
         if whole.driver_cores.len() > 1 {
             workload.prefix = format!("{}.{driver}", whole.prefix);
@@ -49,7 +45,7 @@ impl<'p> Scene<'p> {
         if let Pacing::Closed { window } = &mut workload.pacing {
             *window = whole.share_of((*window).into(), driver) as u32;
         }
-        let pids = pid.into_iter().chain(whole.other_nodes.iter().filter_map(|node| node.pid)).collect();
+        let pids = whole.pids(pid);
         Scene { plan, own: workload.prefix.replace('.', "-"), workload, driver, nodes, tenure, pids }
     }
 
@@ -64,7 +60,8 @@ impl<'p> Scene<'p> {
 
     /// Of all nodes together, if their processes are known.
     pub fn usage(&self) -> Option<ProcessUsage> {
-        ProcessUsage::sum(&self.pids).filter(|_| !self.pids.is_empty())
+        let each: Option<Vec<_>> = self.pids.iter().map(|&pid| ProcessUsage::read(pid).ok()).collect();
+        each?.into_iter().reduce(ProcessUsage::plus)
     }
 }
 

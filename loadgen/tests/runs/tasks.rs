@@ -1,9 +1,9 @@
 //! `tasks` against real servers: each kind of queue and layout, and the faults that it must find.
 
 use crate::support::{Finished, launch, loadgen};
+use ringbolt_driver::client::shard_of;
 use ringbolt_loadgen::dialect::Dialect;
 use ringbolt_loadgen::launcher::ServerProcess;
-use ringbolt_loadgen::tasks::shard_of;
 use ringbolt_loadgen::transport::Transport;
 use ringbolt_needs::needs;
 use ringbolt_ring::Address;

@@ -21,6 +21,9 @@ const UNANSWERED_NANOS_MAX: u64 = 3_000_000_000;
 /// all miss a shard once in 10^13 runs.
 const ATTEMPTS_PER_SHARD: usize = 30;
 
+/// [`Load::notice`], which is all that logins and losses need of a load.
+type Notice<'n> = dyn FnMut(Change<'_>, &mut Session) + 'n;
+
 /// The connections of a client, by their index.
 ///
 /// It has the one failover of the generator. A lost connection is an error until [`Connections::tolerate`].
@@ -57,6 +60,10 @@ struct Connection {
     attempts: usize,
     /// From which it has yet to recover.
     outage: Option<usize>,
+}
+
+fn notice(load: &mut (impl Load + ?Sized)) -> impl FnMut(Change<'_>, &mut Session) {
+    |change, session| load.notice(change, session)
 }
 
 fn io_error(error: io::Error) -> String {
@@ -108,7 +115,7 @@ impl Connections {
         session: &mut Session,
         load: &mut (impl Load + ?Sized),
     ) -> Result<bool, String> {
-        let has_opened = self.open_waiting(session, load)?;
+        let has_opened = self.open_waiting(session, &mut notice(load))?;
         self.flush(session).map_err(io_error)?;
         self.links.turn(if has_opened { Wait::Poll } else { wait }).map_err(io_error)
     }
@@ -130,11 +137,11 @@ impl Connections {
                     buffers += 1;
                     self.hear(index, session, load)?;
                 }
-                event => self.handle(index, event, session, load)?,
+                event => self.handle(index, event, session, &mut notice(load))?,
             }
         }
         if session.is_drill && session.now >= self.checked_at + CHECK_NANOS {
-            self.check_nodes(session, load)?;
+            self.check_nodes(session, &mut notice(load))?;
         }
         Ok(buffers > 0)
     }
@@ -193,11 +200,7 @@ impl Connections {
     }
 
     #[inline]
-    fn open_waiting(
-        &mut self,
-        session: &mut Session,
-        load: &mut (impl Load + ?Sized),
-    ) -> Result<bool, String> {
+    fn open_waiting(&mut self, session: &mut Session, notice: &mut Notice<'_>) -> Result<bool, String> {
         for opened in 0..OPENS_MAX {
             // The first logs in alone, so that a wrong password is tried once.
             let is_unproven = self.admitted_at.is_none()
@@ -210,18 +213,13 @@ impl Connections {
             else {
                 return Ok(opened > 0);
             };
-            self.open(index, session, load)
+            self.open(index, session, notice)
                 .map_err(|error| format!("cannot open connection {index}: {error}"))?;
         }
         Ok(true)
     }
 
-    fn open(
-        &mut self,
-        index: usize,
-        session: &mut Session,
-        load: &mut (impl Load + ?Sized),
-    ) -> io::Result<()> {
+    fn open(&mut self, index: usize, session: &mut Session, notice: &mut Notice<'_>) -> io::Result<()> {
         let (node, connection, now) =
             (self.layout.node_of(index), &mut self.all[index], session.read_clock());
         connection.parser = Parser::new(self.layout.places[index].shard.is_some());
@@ -234,11 +232,11 @@ impl Connections {
             return self.links.connect(index, self.layout.socket(index)?, &node.address);
         }
         self.links.share_memory(index, &node.address)?;
-        self.greet(index, session.select(index), load);
+        self.greet(index, session.select(index), notice);
         Ok(())
     }
 
-    fn greet(&mut self, index: usize, session: &mut Session, load: &mut (impl Load + ?Sized)) {
+    fn greet(&mut self, index: usize, session: &mut Session, notice: &mut Notice<'_>) {
         let Endpoint { dialect, transport, .. } = self.layout.node_of(index);
         let own = self.layout.places[index].credentials.clone();
         let own = own.map(|credentials| Transport { credentials: Some(credentials), ..transport.clone() });
@@ -251,7 +249,7 @@ impl Connections {
             dialect.greet(&mut line.out);
         }
         line.out.extend_from_slice(&line.greeting);
-        load.notice(Change::Connected, session);
+        notice(Change::Connected, session);
         if self.layout.life != Life::Churning {
             dialect.barrier(session.select(index).out());
         }
@@ -306,29 +304,25 @@ impl Connections {
         if self.links.wire(index).is_some() {
             session.out();
         }
+        let notice = &mut notice(load);
         let (state, last_words) = (session.lines[index].state, connection.parser.last_words.take());
         if connection.handshake.is_some() && matches!(state, State::Ready | State::Finished) {
-            self.admit(index, session, load)?;
+            self.admit(index, session, notice)?;
         }
         match (heard, last_words) {
-            (Err(fault), _) => self.handle(index, Event::Damaged(fault), session, load),
+            (Err(fault), _) => self.handle(index, Event::Damaged(fault), session, notice),
             (Ok(()), Some(words)) => {
                 if state == State::LoggingIn && words.to_lowercase().contains("authoriz") {
                     self.login_refusal = Some(words.clone());
                 }
-                self.lose(index, &words, session.now, session, load)
+                self.lose(index, &words, session.now, session, notice)
             }
             (Ok(()), None) if state == State::Finished => self.close(index, session),
             (Ok(()), None) => Ok(()),
         }
     }
 
-    fn admit(
-        &mut self,
-        index: usize,
-        session: &mut Session,
-        load: &mut (impl Load + ?Sized),
-    ) -> Result<(), String> {
+    fn admit(&mut self, index: usize, session: &mut Session, notice: &mut Notice<'_>) -> Result<(), String> {
         let (connection, place) = (&mut self.all[index], &self.layout.places[index]);
         let client_id = connection.parser.client_id.flatten();
         if let Some(shard) =
@@ -343,7 +337,7 @@ impl Connections {
         }
         (connection.handshake, connection.attempts, self.admitted_at) = (None, 0, Some(session.now));
         (self.handshakes, self.ready) = (self.handshakes - 1, self.ready + 1);
-        load.notice(Change::Admitted { after: session.now - connection.opened_at }, session.select(index));
+        notice(Change::Admitted { after: session.now - connection.opened_at }, session.select(index));
         if place.stalls {
             self.links.stop_reading(index).map_err(io_error)?;
         }
@@ -358,13 +352,13 @@ impl Connections {
         index: usize,
         event: Event,
         session: &mut Session,
-        load: &mut (impl Load + ?Sized),
+        notice: &mut Notice<'_>,
     ) -> Result<(), String> {
         let (node, has_answer) = (self.layout.node_of(index), self.all[index].has_answer);
         let reason = match event {
             Event::Received => unreachable!("it has been heard"),
             Event::Connected => {
-                self.greet(index, session, load);
+                self.greet(index, session, notice);
                 return Ok(());
             }
             Event::Closed => {
@@ -393,7 +387,7 @@ impl Connections {
             Event::Ended(Some(error)) => format!("a connection broke: {error}"),
             Event::Ended(None) => "the server closed a connection".to_owned(),
         };
-        self.lose(index, &reason, session.now, session, load)
+        self.lose(index, &reason, session.now, session, notice)
     }
 
     /// A connection has been useless `since` then.
@@ -403,7 +397,7 @@ impl Connections {
         reason: &str,
         since: u64,
         session: &mut Session,
-        load: &mut (impl Load + ?Sized),
+        notice: &mut Notice<'_>,
     ) -> Result<(), String> {
         let Connection { handshake, outage, opened_at, .. } = self.all[index];
         self.close(index, session)?;
@@ -421,7 +415,7 @@ impl Connections {
             session.meter.recorder.counts.disconnects += 1;
             session.meter.recorder.last_words.get_or_insert_with(|| reason.to_owned());
         }
-        load.notice(Change::Lost { after: session.now - opened_at, reason }, session.select(index));
+        notice(Change::Lost { after: session.now - opened_at, reason }, session.select(index));
         Ok(())
     }
 
@@ -441,7 +435,7 @@ impl Connections {
     }
 
     /// Gives up silent nodes and slow handshakes.
-    fn check_nodes(&mut self, session: &mut Session, load: &mut (impl Load + ?Sized)) -> Result<(), String> {
+    fn check_nodes(&mut self, session: &mut Session, notice: &mut Notice<'_>) -> Result<(), String> {
         self.checked_at = session.now;
         // The node that a connection listens to.
         let listens = |index: usize, layout: &Layout, session: &Session| {
@@ -460,7 +454,7 @@ impl Connections {
             handshake.as_mut().map(Silence::check);
             let silence = handshake.or(listens(index, &self.layout, session).map(|node| self.silences[node]));
             if let Some(since) = silence.and_then(Silence::failed_at) {
-                self.lose(index, "the server stopped answering", since, session, load)?;
+                self.lose(index, "the server stopped answering", since, session, notice)?;
             }
         }
         Ok(())

@@ -130,7 +130,7 @@ fn pass_on(
 ) -> Result<(), String> {
     // Flow control, or a heartbeat.
     if message.headers.starts_with(b"NATS/1.0 100") {
-        message.reply.iter().for_each(|reply| session.send(reply, None, b""));
+        message.reply.iter().for_each(|reply| session.send(reply, None, b"", b""));
         return Ok(());
     }
     let connection = session.selected();

@@ -212,17 +212,7 @@ impl Session {
     }
 
     /// `reply` is a subscription and a number that comes back as the `token` of the answer.
-    pub fn send(&mut self, subject: &[u8], reply: Option<(u32, u64)>, payload: &[u8]) {
-        self.send_with_headers(subject, reply, b"", payload);
-    }
-
-    pub fn send_with_headers(
-        &mut self,
-        subject: &[u8],
-        reply: Option<(u32, u64)>,
-        headers: &[u8],
-        payload: &[u8],
-    ) {
+    pub fn send(&mut self, subject: &[u8], reply: Option<(u32, u64)>, headers: &[u8], payload: &[u8]) {
         let mut inbox = std::mem::take(&mut self.reply);
         inbox.truncate(self.inbox.len());
         for number in reply.into_iter().flat_map(|(subscription, token)| [subscription.into(), token]) {

@@ -78,10 +78,7 @@ impl Client {
     /// Asks for so long, at least once, and awaits what is owed then.
     pub fn run(&mut self, load: &mut dyn Load, time: Duration) -> Result<(), String> {
         self.press(load, time)?;
-        while !load.settled() {
-            self.wait(load)?;
-        }
-        Ok(())
+        self.settle(load)
     }
 
     /// Asks until the load wants no more and has everything.
@@ -118,17 +115,16 @@ impl Client {
         }
     }
 
-    /// Asks for nothing more, and passes on what comes until the condition holds.
-    pub fn wait_until<L: Load>(&mut self, load: &mut L, holds: impl Fn(&L) -> bool) -> Result<(), String> {
-        while !holds(load) {
+    /// Asks for nothing more, and passes on what comes until nothing is owed.
+    pub fn settle(&mut self, load: &mut dyn Load) -> Result<(), String> {
+        while !load.settled() {
             self.wait(load)?;
         }
         Ok(())
     }
 
-    /// It keeps the loop out of the packages that instantiate [`Client::wait_until`].
-    #[inline(never)]
-    fn wait(&mut self, load: &mut dyn Load) -> Result<(), String> {
+    /// The same for one turn.
+    pub fn wait(&mut self, load: &mut dyn Load) -> Result<(), String> {
         self.turn(load, u64::MAX)
     }
 

@@ -133,7 +133,7 @@ impl<'s> Messages<'s> {
     /// Waits for what all drivers have sent.
     pub fn drain(&mut self, client: &mut Client) -> Result<(), String> {
         self.drain = Some(Drain::default());
-        client.wait_until(self, Load::settled)
+        client.settle(self)
     }
 
     /// Counts a message. Returns `None` if it is not as it was sent, or not for this connection.

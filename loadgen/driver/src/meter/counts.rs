@@ -38,7 +38,7 @@ pub struct MemberCounts {
 /// Adds the named fields of one record to those of another.
 #[macro_export]
 macro_rules! add {
-    ($into:expr, $from:expr, $($field:ident)*) => { $($into.$field += $from.$field;)* };
+    ($into:expr, $from:expr, $($field:ident)*) => { $($into.$field += &$from.$field;)* };
 }
 
 impl Counts {

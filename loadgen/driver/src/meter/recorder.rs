@@ -2,6 +2,7 @@
 //! its own loop.
 
 use super::counts::{Counts, MemberRecord};
+use crate::add;
 use crate::histogram::{LatencySet, new_histogram};
 use crate::outage::Timeline;
 use hdrhistogram::Histogram;
@@ -221,10 +222,7 @@ impl Recorder {
         self.members.merge(&other.members);
         self.timeline.merge(&other.timeline);
         for (into, from) in self.lanes.iter_mut().zip(&other.lanes) {
-            into.expected += from.expected;
-            into.delivered += from.delivered;
-            into.response.add(&from.response).expect("all histograms have the same bounds");
-            into.done.add(&from.done).expect("all histograms have the same bounds");
+            add!(into, from, expected delivered response done);
         }
         for (into, from) in self.slices.iter_mut().zip(&other.slices) {
             into.merge(from);
@@ -232,9 +230,7 @@ impl Recorder {
         let busy_share = 1.0 - other.idle_nanos as f64 / other.watched_nanos.max(1) as f64;
         self.busy_share_max = self.busy_share_max.max(busy_share);
         self.counts.add(&other.counts);
-        self.sent_measured += other.sent_measured;
-        self.delivered_measured += other.delivered_measured;
-        self.delivered_bytes_measured += other.delivered_bytes_measured;
+        add!(self, other, sent_measured delivered_measured delivered_bytes_measured);
         self.refusal = self.refusal.take().or_else(|| other.refusal.clone());
         self.last_words = self.last_words.take().or_else(|| other.last_words.clone());
     }

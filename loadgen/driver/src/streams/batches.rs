@@ -54,7 +54,7 @@ impl<'s> BatchPublisher<'s> {
             self.is_ending = true;
             let reply = format!("{}.{}.3.$FI", self.inbox, self.acknowledged + 1);
             client.session.publish(&self.subject, Some(reply.as_bytes()), b"", b"");
-            client.wait_until(&mut self, |publisher| !publisher.is_ending)?;
+            client.settle(&mut self)?;
         }
         self.store.expect_last(client, self.start + self.acknowledged)
     }

@@ -97,7 +97,7 @@ impl Puller {
         while self.owed <= self.batch && self.owed < wanted {
             let batch = self.batch.min(wanted - self.owed);
             let body = format!("{{\"batch\":{batch}}}");
-            session.send(self.subject.as_bytes(), Some((self.subscription, 0)), body.as_bytes());
+            session.send(self.subject.as_bytes(), Some((self.subscription, 0)), b"", body.as_bytes());
             self.owed += batch;
         }
     }
@@ -180,7 +180,7 @@ impl<'s> Reader<'s> {
             puller.owed = puller.owed.checked_sub(1).ok_or("more was delivered than was asked for")?;
         }
         if let Some(reply) = message.reply.filter(|_| self.acks) {
-            session.send(reply, wants_answer.then_some((ACKED, 0)), b"+ACK");
+            session.send(reply, wants_answer.then_some((ACKED, 0)), b"", b"+ACK");
         }
         Ok(())
     }

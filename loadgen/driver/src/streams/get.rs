@@ -19,13 +19,12 @@ pub struct Getter<'s> {
     keys: u64,
     /// Messages in an answer.
     pub count: u64,
-    /// By token: when it was asked, and the sequences to come. Answers may overtake each other.
-    requests: Vec<Option<(u64, Range<u64>)>>,
+    /// By token: when it was due and sent, and the sequences to come. Answers may overtake each other.
+    requests: Vec<Option<(u64, u64, Range<u64>)>>,
     free: Vec<u64>,
     /// The tokens in the order of their requests, with the time of sending, from the oldest unanswered one.
     sent: VecDeque<(u64, u64)>,
-    /// By token: when it was last sent.
-    sent_at: Vec<u64>,
+
     random: u64,
     /// The length of the API's own subject, with which `subject` begins.
     api_bytes: usize,
@@ -41,15 +40,15 @@ impl<'s> Getter<'s> {
         };
         let subject = format!("$JS.API.DIRECT.GET.{}", store.name).into_bytes();
         let (requests, free) = (vec![None; window as usize], (0..window).collect());
-        let (sent, sent_at, api_bytes) = (VecDeque::new(), vec![0; window as usize], subject.len());
-        Getter { store, get, keys, count, requests, free, sent, sent_at, random: 0, api_bytes, subject }
+        let (sent, api_bytes) = (VecDeque::new(), subject.len());
+        Getter { store, get, keys, count, requests, free, sent, random: 0, api_bytes, subject }
     }
 
     /// None if it is not what was due.
     fn take(&mut self, message: &Message<'_>, session: &mut Session) -> Option<()> {
         let token = token(message.subject)?;
         let request = self.requests.get_mut(token as usize)?;
-        let (asked_at, due) = request.as_mut()?;
+        let (asked_at, _, due) = request.as_mut()?;
         if let Some(sequence) = due.next() {
             let (subject, _) = origin(message.headers).filter(|origin| origin.1 == sequence)?;
             self.store.check(sequence, subject, message.payload)?;
@@ -62,8 +61,8 @@ impl<'s> Getter<'s> {
         session.record(*asked_at, self.count, self.store.payload_bytes);
         *request = None;
         self.free.push(token);
-        self.sent_at[token as usize] = u64::MAX;
-        while self.sent.front().is_some_and(|&(token, at)| self.sent_at[token as usize] != at) {
+        let sent_at = |token: u64| self.requests[token as usize].as_ref().map(|request| request.1);
+        while self.sent.front().is_some_and(|&(token, at)| sent_at(token) != Some(at)) {
             self.sent.pop_front();
         }
         Some(())
@@ -97,9 +96,8 @@ impl Load for Getter<'_> {
                 Get::Batch => format!("{{\"seq\":{first},\"batch\":{}}}", self.count),
                 Get::MultiLast => format!("{{\"multi_last\":[\"{}\"]}}", self.store.subjects()),
             };
-            session.send(&self.subject, Some((GOT, token)), body.as_bytes());
-            self.requests[token as usize] = Some((due, first..first + self.count));
-            self.sent_at[token as usize] = session.now;
+            session.send(&self.subject, Some((GOT, token)), b"", body.as_bytes());
+            self.requests[token as usize] = Some((due, session.now, first..first + self.count));
             self.sent.push_back((token, session.now));
         }
         Ok(())

@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 /// Unacknowledged while a store is filled.
 const FILL_WINDOW: u64 = 2000;
 
+#[derive(Default)]
 pub struct Publisher<'s> {
     pub writers: Vec<Writer<'s>>,
     /// No sequence above it is sent.
@@ -17,7 +18,6 @@ pub struct Publisher<'s> {
     batch: u64,
     /// The writer that sends next.
     turn: usize,
-    unacknowledged: u64,
     subject: Vec<u8>,
     headers: Vec<u8>,
     payload: Vec<u8>,
@@ -45,17 +45,7 @@ impl<'s> Publisher<'s> {
             Writer { store, acknowledged, sent_at: VecDeque::new(), opening }
         };
         let writers = stores.into_iter().map(writer).collect();
-        Publisher {
-            writers,
-            last: u64::MAX,
-            window,
-            batch,
-            turn: 0,
-            unacknowledged: 0,
-            subject: Vec::new(),
-            headers: Vec::new(),
-            payload: Vec::new(),
-        }
+        Publisher { writers, last: u64::MAX, window, batch, ..Publisher::default() }
     }
 
     /// Gives up the unacknowledged messages, and goes on behind the last sequence of each store.
@@ -66,7 +56,6 @@ impl<'s> Publisher<'s> {
             gone += std::mem::replace(&mut writer.acknowledged, last).saturating_sub(last);
             writer.sent_at.clear();
         }
-        self.unacknowledged = 0;
         gone
     }
 
@@ -83,7 +72,6 @@ impl<'s> Publisher<'s> {
             ));
         }
         writer.acknowledged = sequence;
-        self.unacknowledged = self.unacknowledged.saturating_sub(1);
         writer.sent_at.pop_front().ok_or_else(stray)
     }
 }
@@ -134,10 +122,9 @@ impl Load for Publisher<'_> {
                     writer.store.put_headers(sequence, &mut self.headers);
                     writer.store.put_payload(sequence, due, &mut self.payload);
                     let reply = Some((STORED, sequence * count as u64 + self.turn as u64));
-                    session.send_with_headers(&self.subject, reply, &self.headers, &self.payload);
+                    session.send(&self.subject, reply, &self.headers, &self.payload);
                     writer.sent_at.push_back(due);
                 }
-                self.unacknowledged += messages;
             }
             self.turn = (self.turn + 1) % count;
         }
@@ -151,7 +138,7 @@ impl Load for Publisher<'_> {
     }
 
     fn settled(&self) -> bool {
-        self.unacknowledged == 0
+        self.writers.iter().all(|writer| writer.sent_at.is_empty())
     }
 }
 

@@ -389,10 +389,11 @@ impl Load for Jobs<'_> {
         // A worker's times are short beside that for a whole buffer.
         session.read_clock();
         let index = session.selected();
+        let is_error = || memchr::memmem::find(message.payload, br#""error""#).is_some();
         let is_confirmation = match message.subscription {
             JOBS if index < self.held.len() => return self.take_job(index, message, session),
             RESULTS => return self.take_result(message, session),
-            STORED => message.payload.starts_with(br#"{"stream":"#) && !is_error(message.payload),
+            STORED => message.payload.starts_with(br#"{"stream":"#) && !is_error(),
             other => other == SETTLED && !message.headers.starts_with(b"NATS/1.0 "),
         };
         self.confirmed += u64::from(is_confirmation);
@@ -429,9 +430,4 @@ impl Load for Jobs<'_> {
         }
         Ok(self.finish_work(session))
     }
-}
-
-fn is_error(answer: &[u8]) -> bool {
-    const KEY: &[u8] = br#""error""#;
-    answer.windows(KEY.len()).any(|window| window == KEY)
 }

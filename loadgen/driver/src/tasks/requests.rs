@@ -1,5 +1,6 @@
 //! Requests of the task protocol, on a worker's and a caller's connection to each shard.
 
+use super::jobs::Setup;
 use crate::client::{Client, Listener, Session, token, unexpected};
 use crate::dialect::Message;
 use ringbolt_protocol::headers;
@@ -20,10 +21,9 @@ pub const JOBS: u32 = 2;
 ///
 /// It gives each a reply subject of its own, and keeps the run's output within its room on the server.
 pub struct Requests<'s> {
+    /// Its own name is that of the default capability.
+    pub setup: &'s Setup,
     prefix: &'s str,
-    /// The default capability. The ids of the tasks begin with it.
-    pub own: &'s str,
-    tenant: Option<&'s str>,
     /// Of all drivers.
     pub progress: &'s Progress,
     /// As many as callers: one for each shard of each node.
@@ -35,19 +35,13 @@ pub struct Requests<'s> {
 
 impl<'s> Requests<'s> {
     /// Subscribes to the answers.
-    pub fn new(
-        prefix: &'s str,
-        own: &'s str,
-        tenant: Option<&'s str>,
-        workers: usize,
-        progress: &'s Progress,
-        session: &mut Session,
-    ) -> Requests<'s> {
+    pub fn new(setup: &'s Setup, prefix: &'s str, progress: &'s Progress, session: &mut Session) -> Self {
+        let workers = setup.publishers;
         for index in 0..2 * workers {
             session.select(index).subscribe(ANSWERS, &format!("{prefix}.own.{index}.>"), None);
         }
         let (count, output_room) = (Cell::new(0), Cell::new(u64::MAX));
-        Requests { prefix, own, tenant, progress, workers, count, output_room }
+        Requests { setup, prefix, progress, workers, count, output_room }
     }
 
     /// Selects a caller. Successive numbers take the shards in turn, but pass over a lost connection.
@@ -92,11 +86,12 @@ impl<'s> Requests<'s> {
         payload: &[u8],
         session: &mut Session,
     ) {
-        self.send(&verb.subject(self.own), task, fields, payload, session);
+        self.send(&verb.subject(&self.setup.own), task, fields, payload, session);
     }
 
     pub fn submit(&self, task: usize, input: &[u8], session: &mut Session) {
-        let fields = [(ID, &*task_id(self.own, task)), (TENANT, self.tenant.unwrap_or_default())];
+        let Setup { own, tenant, .. } = self.setup;
+        let fields = [(ID, &*task_id(own, task)), (TENANT, tenant.as_deref().unwrap_or_default())];
         self.ask(Verb::Submit, task, &fields, input, self.caller(task, session));
     }
 

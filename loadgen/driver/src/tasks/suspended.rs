@@ -83,7 +83,7 @@ pub fn wake_some(client: &mut Client, requests: &Requests<'_>, tasks: usize) -> 
     let count = chosen.len();
     for task in chosen {
         let session = requests.caller(task, &mut client.session);
-        requests.ask(Verb::Signal, task, &[(ID, &task_id(requests.own, task))], b"", session);
+        requests.ask(Verb::Signal, task, &[(ID, &task_id(&requests.setup.own, task))], b"", session);
     }
     receive(client, count, |message, _| Ok(message.subscription == JOBS && header(message, STEP)? == "2"))?;
     Ok(count)

@@ -173,8 +173,8 @@ impl PeersArgs {
 /// The run, and the resident bytes of its server before it.
 fn once(mut trial: Trial) -> Result<(RunResult, Option<u64>), String> {
     let server = trial.reach()?;
-    cores::warn_of_sharing(server.pid().as_slice(), &trial.workload.driver_cores);
-    let at_start = server.pid().and_then(|pid| Some(ProcessUsage::read(pid).ok()?.resident_bytes));
+    cores::warn_of_sharing(server.pid.as_slice(), &trial.workload.driver_cores);
+    let at_start = server.pid.and_then(|pid| Some(ProcessUsage::read(pid).ok()?.resident_bytes));
     Ok((trial.measure_at(&server, &mut Reporter::new(true))?, at_start))
 }
 

@@ -1,8 +1,7 @@
 //! Reads the percentile table of HdrHistogram's tools, plain or as CSV. The hdrhistogram crate has no reader
 //! for it.
 
-use super::Unit;
-use super::reading::{Options, RESPONSE, each_line};
+use super::reading::{Options, RESPONSE, Unit, each_line};
 use crate::compare::distribution::{Distribution, SAMPLES_MAX, Step};
 use crate::compare::side::Round;
 use crate::output::header::Header;

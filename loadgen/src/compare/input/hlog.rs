@@ -1,7 +1,6 @@
 //! Reads an HdrHistogram interval log line by line, and adds up the intervals of one tag.
 
-use super::Unit;
-use super::reading::{Options, RESPONSE, each_line, missing_tag};
+use super::reading::{Options, RESPONSE, Unit, each_line, missing_tag};
 use crate::compare::distribution::{Distribution, SAMPLES_MAX};
 use crate::compare::metric::METRICS;
 use crate::compare::side::Round;

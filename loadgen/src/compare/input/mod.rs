@@ -3,10 +3,8 @@
 mod hgrm;
 mod hlog;
 mod reading;
-mod unit;
 
-pub use reading::Options;
-pub use unit::Unit;
+pub use reading::{Options, Unit};
 
 use super::side::Round;
 use crate::result::{Histograms, RunResult, TAGS};

@@ -7,6 +7,7 @@ mod history;
 mod phases;
 
 use super::plan::{Operation, Plan};
+use super::queue::Names;
 use super::rig::{Rig, Scene};
 use crate::client::Client;
 use crate::engine::{Leftovers, Outcome, Stage, Tenants};
@@ -39,8 +40,8 @@ pub(super) fn drive(scene: &Scene<'_>, progress: &Progress, stage: &mut Stage<'_
     let plain =
         matches!(plan.workload, Operation::Output | Operation::Viewing).then(|| phases::plain_stream(scene));
     let mut rig = Rig::open(scene, plan.places().collect(), stage)?;
-    let (prefix, session) = (&scene.workload.prefix, &mut rig.client.session);
-    let requests = &Requests::new(prefix, &scene.own, scene.tenant(), plan.places().len(), progress, session);
+    let setup = Names::new(scene).setup;
+    let requests = &Requests::new(&setup, &scene.workload.prefix, progress, &mut rig.client.session);
     requests.output_room.set(output_room(scene) / scene.workload.driver_cores.len() as u64);
     let mut leftovers = tenants.map(|some| {
         Leftovers::new(scene.nodes, scene.is_shared(), queues.chain(plain).collect(), Some(some))

@@ -1,7 +1,7 @@
 //! The phases of each workload of long-running tasks, and the figures that they give.
 
 use super::history::{Figures, History};
-use crate::client::{Client, Load, await_cluster};
+use crate::client::{Client, await_cluster};
 use crate::histogram::new_histogram;
 use crate::interrupts;
 use crate::output::PERCENTILES;
@@ -174,7 +174,7 @@ pub fn mixed(
     rig.begin_measuring()?;
     history.record(scene, requests.progress, |time| rig.client.press(&mut run, time))?;
     rig.stage.stop_clock(Some(Duration::ZERO));
-    rig.client.wait_until(&mut run, Load::settled)?;
+    rig.client.settle(&mut run)?;
     if !rig.end_phase() {
         return Ok(Figures::new());
     }

@@ -44,10 +44,12 @@ impl<'r> Mixed<'r> {
     pub fn settle(&mut self, client: &mut Client) -> Result<(), String> {
         while !self.callers.lasting.is_empty() {
             self.callers.wake(self.requests.caller(self.callers.lasting.len(), &mut client.session));
-            client.wait_until(self, |run| run.callers.open() <= WAKE_WINDOW)?;
+            while self.callers.open() > WAKE_WINDOW {
+                client.wait(self)?;
+            }
         }
         self.is_settling = true;
-        client.wait_until(self, Load::settled)
+        client.settle(self)
     }
 }
 
