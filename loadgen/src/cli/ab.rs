@@ -75,9 +75,7 @@ impl AbArgs {
                 ));
             }
         }
-        if !trial.workload.other_nodes.is_empty() {
-            return Err("`ab` tunes the host of one server: remove the list in --address".to_owned());
-        }
+
         let overridden = [
             ("--server-pid", !is_running && !self.run.shared.server_pid.is_empty()),
             ("--server-flags", self.run.process.server_flags.is_some()),

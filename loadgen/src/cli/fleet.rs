@@ -55,6 +55,7 @@ impl FleetArgs {
         if !self.via.is_empty() && (trial.server.address.is_none() || trial.server.pid.is_some()) {
             return Err("--via needs --address, and cannot measure a --server-pid".to_owned());
         }
+        args.shared.output.create()?;
         let server = trial.reach()?;
         let (members, destination) = (self.members(&trial), args.shared.output.clone());
         let mut runs = fleet::measure(&members, &server, &destination.reporter())?;

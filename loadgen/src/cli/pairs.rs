@@ -65,6 +65,8 @@ impl Pairs {
         let (trial, remote) = (&self.sides[1], &self.sides[1].remote);
         // Even a local address may lead through a tunnel, so only the process shows the server's host.
         if let (Some(address), []) = (&trial.server.address, &remote.pids[..]) {
+            let others = trial.workload.other_nodes.iter().map(|node| format!(" or {}", node.address));
+            let address = address.to_string() + &String::from_iter(others);
             return Err(match remote.via {
                 Some(_) => format!(
                     "the server at {address} was not found on the host behind --server-via, so that host is \

@@ -53,6 +53,7 @@ impl PhasesArgs {
             return Ok(ExitCode::SUCCESS);
         }
         let destination = Destination { out: self.out.clone(), quiet: self.quiet };
+        destination.create()?;
         let (first, server) = reach(&phases)?;
         let label = |loads: &Vec<Member>| {
             Vec::from_iter(loads.iter().map(|load| load.trial.workload.name.as_str())).join("\n")

@@ -103,7 +103,7 @@ impl RunArgs {
         let server = ServerPlan { unix: self.unix || self.shm, ..self.process.server()? };
         let mut trial = if matches!(job, Job::Messages) {
             self.shared.trial(job, self.messages(), self.dialect, &self.process, server)?
-        } else if let Some(flag) = self.option_of_messages(nodes) {
+        } else if let Some(flag) = self.option_of_messages() {
             return Err(format!("{flag} does not apply to --workload {}", name_of(kind)));
         } else {
             let Workload { warm_up, duration, count, payload, .. } = self.workload.clone();
@@ -131,7 +131,7 @@ impl RunArgs {
     }
 
     /// The first given option that only messages have. Streams and tasks use one thread, and NATS.
-    fn option_of_messages(&self, addresses: usize) -> Option<&'static str> {
+    fn option_of_messages(&self) -> Option<&'static str> {
         let (own, is_stream) = (&self.workload, self.workload.kind == Kind::StreamPublish);
         let plain = Workload::named(String::new());
         first_of([
@@ -144,7 +144,6 @@ impl RunArgs {
             ("--preset", self.preset.is_some()),
             ("--batch", own.batch > 1),
             ("--count", own.count.is_some() && is_stream),
-            ("--address with several nodes", addresses > 1 && is_stream),
             ("--unix or --shm", self.unix || self.shm),
             ("--production", self.production),
             ("--dialect", !matches!(self.dialect.dialect, Dialect::Native | Dialect::Nats)),

@@ -44,6 +44,7 @@ impl SweepArgs {
         let (rates, mut trial, destination) =
             (self.rates()?, self.run.trial()?, self.run.shared.output.clone());
         check(&trial.workload)?;
+        destination.create()?;
         let poisson = matches!(trial.workload.pacing, Pacing::Open { poisson: true, .. });
         let labels = Vec::from_iter(
             rates.iter().map(|&rate| format!("{} at {} msg/s", trial.workload.name, grouped(rate))),

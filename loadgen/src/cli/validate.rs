@@ -68,6 +68,7 @@ impl ValidateArgs {
         let rows = chosen(&self.rows, ROWS, |row| row.0)?;
         let trials: Vec<Trial> = rows.into_iter().map(|row| self.trial(row)).collect::<Result<_, _>>()?;
         let destination = Destination { out: self.out.clone(), quiet: self.quiet };
+        destination.create()?;
         let mut series = Series::of(&trials).keeping_cut_runs();
         series.run(&mut destination.reporter(), |place, reporter| {
             let run = trials[place].measure(reporter)?;

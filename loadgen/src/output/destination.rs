@@ -31,7 +31,7 @@ impl Destination {
         Reporter::new(self.quiet)
     }
 
-    /// Finds a directory that cannot be made before a long series and not after it.
+    /// Finds a directory that cannot be made before a run and not after it.
     pub fn create(&self) -> Result<(), String> {
         self.write(|directory| fs::create_dir_all(directory))
     }
@@ -51,6 +51,7 @@ impl Destination {
 
     /// Measures a run of any kind, prints its result, and writes its files.
     pub fn conclude(&self, trial: &Trial) -> Result<ExitCode, String> {
+        self.create()?;
         let run = &trial.measure(&mut self.reporter())?;
         if let Some(own) = run.particulars.as_ref().filter(|own| !own.text.is_empty()) {
             say(format_args!("{}\n", own.text));

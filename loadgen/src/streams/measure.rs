@@ -5,7 +5,7 @@
 use super::checkpoints::Checkpoints;
 use super::drill::survive;
 use super::plan::{Operation, Plan};
-use crate::client::{Client, Endpoint, Load, Waiting};
+use crate::client::{Client, Endpoint, Load, Waiting, await_cluster};
 use crate::engine::{Leftovers, Stage, run_drivers};
 use crate::judge::judge_load;
 use crate::launcher::Tenure;
@@ -27,6 +27,7 @@ pub(crate) fn measure(plan: &Plan, bench: Bench<'_>, reporter: &mut Reporter) ->
     let (Bench { workload, nodes, .. }, drivers) = (bench, bench.workload.driver_cores.len());
     let plan = &Plan { streams: plan.streams.max(drivers as u16), ..plan.clone() };
     let (all, is_shared) = (plan.stores(workload), bench.tenure == Tenure::Shared);
+    await_cluster(nodes)?;
     let drive = |stage: &mut Stage<'_>| {
         let stores = &all[stage.number * all.len() / drivers..(stage.number + 1) * all.len() / drivers];
         let mut client = Client::connect_to_shard(nodes, plan.shard)?;

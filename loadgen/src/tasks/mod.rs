@@ -12,7 +12,7 @@ pub(crate) use plan::parse_shares;
 pub use plan::{Operation, Plan};
 pub(crate) use report::write;
 
-use crate::client::await_cluster;
+use crate::client::{DRILL_PATIENCE, PATIENCE, await_cluster};
 use crate::engine::{Leftovers, Outcome, Stage, Tenants, run_drivers};
 use crate::judge::judge_load;
 use crate::launcher::Tenure;
@@ -85,9 +85,10 @@ fn drive<'p>(plan: &'p Plan, scene: &Scene<'_>, stage: &mut Stage<'_>) -> Result
     await_cluster(nodes)?;
     load.begin_pulling(&mut rig.client)?;
 
-    let settle = |jobs: u64| if plan.is_stored() { names.await_settled(scene, jobs) } else { Ok(()) };
     rig.rehearse(workload.warm_up);
-    let warmed = load.run(&mut rig.client, workload.warm_up).and_then(|()| settle(load.published));
+    let warmed = load
+        .run(&mut rig.client, workload.warm_up)
+        .and_then(|()| names.await_settled(scene, load.published, PATIENCE));
     leftovers.has_unanswered_tasks = plan.queue == Queue::Tasks && load.shortfall().is_some();
     let earlier_jobs = load.published;
     load.figures = Figures::new(plan.workers.len());
@@ -98,7 +99,8 @@ fn drive<'p>(plan: &'p Plan, scene: &Scene<'_>, stage: &mut Stage<'_>) -> Result
     let silence = load.silence(&mut rig.client.session);
     let seconds = began.elapsed().saturating_sub(silence).as_secs_f64().max(1e-6);
     rig.stage.stop_clock(Some(if workload.is_open_loop() { Duration::ZERO } else { silence }));
-    let outcome = rig.close(worked).and_then(|()| settle(load.published));
+    let patience = if rig.client.session.is_troubled { DRILL_PATIENCE } else { PATIENCE };
+    let outcome = rig.close(worked).and_then(|()| names.await_settled(scene, load.published, patience));
     leftovers.has_unanswered_tasks = plan.queue == Queue::Tasks && load.shortfall().is_some();
 
     let (jobs, repeated) = (load.published - earlier_jobs, load.delivered.repeated);
@@ -115,7 +117,6 @@ fn drive<'p>(plan: &'p Plan, scene: &Scene<'_>, stage: &mut Stage<'_>) -> Result
         group: names.setup.group.clone(),
         jobs,
         seconds,
-        lost: load.lost,
         repeated,
         repeated_results: load.results.repeated,
         stored_results,

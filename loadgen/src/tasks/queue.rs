@@ -113,8 +113,11 @@ impl Names {
     }
 
     /// Waits until the results of so many jobs are stored, and the queue has removed the jobs.
-    pub fn await_settled(&self, scene: &Scene<'_>, jobs: u64) -> Result<(), String> {
-        let mut tries = scene.nodes.iter().map(|node| Client::probe(node, PATIENCE));
+    pub fn await_settled(&self, scene: &Scene<'_>, jobs: u64, patience: Duration) -> Result<(), String> {
+        if !scene.plan.is_stored() {
+            return Ok(());
+        }
+        let mut tries = scene.nodes.iter().map(|node| Client::probe(node, patience));
         let first = tries.next().expect("a run has a node");
         let mut client = first.or_else(|error| tries.find_map(Result::ok).ok_or(error))?;
         if has_result_stream(scene.plan) {
@@ -172,7 +175,7 @@ fn await_messages(client: &mut Client, stream: &str, expected: u64) -> Result<()
         }
         if before.replace(messages) != Some(messages) {
             changed_at = Instant::now();
-        } else if changed_at.elapsed() > PATIENCE {
+        } else if changed_at.elapsed() > client.patience {
             return Err(format!("the stream {stream} has {messages} messages, not {expected}"));
         }
         std::thread::sleep(POLL_PAUSE);

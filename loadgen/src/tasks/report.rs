@@ -22,7 +22,6 @@ pub struct Report<'p> {
     pub jobs: u64,
     pub seconds: f64,
     /// These include the warm-up.
-    pub lost: u64,
     pub repeated: u64,
     pub repeated_results: u64,
     pub stored_results: Option<u64>,
@@ -54,7 +53,7 @@ impl Report<'_> {
     /// With the report of the next driver.
     pub fn merge(mut self, other: Self) -> Self {
         add!(self.figures, other.figures, waiting trip);
-        add!(self, other, jobs lost repeated repeated_results);
+        add!(self, other, jobs repeated repeated_results);
         self.figures.workers.extend(other.figures.workers);
         self.faults.extend(other.faults);
         let stored_results = self.stored_results.zip(other.stored_results).map(|(one, other)| one + other);
@@ -69,7 +68,7 @@ impl Report<'_> {
 
     pub fn particulars(&self, run: &RunResult) -> Particulars {
         let waiting = Some(encode(&self.figures.waiting));
-        Particulars { text: self.text(), figures: self.json(run), waiting }
+        Particulars { text: self.text(run), figures: self.json(run), waiting }
     }
 
     fn json(&self, run: &RunResult) -> Value {
@@ -89,8 +88,9 @@ impl Report<'_> {
         let workers: Vec<Value> = self.places().map(worker).collect();
         json!({
             "group": self.group,
-            "jobs": self.jobs, "seconds": self.seconds, "rate_per_second": self.jobs as f64 / self.seconds,
-            "lost": self.lost, "repeated": self.repeated,
+            "jobs": self.jobs, "seconds": run.rates.seconds,
+            "rate_per_second": run.rates.delivered_per_second, "lost": run.counts.lost,
+            "repeated": self.repeated,
             "stored_results": self.stored_results, "repeated_results": self.repeated_results,
             "cpu_nanos_per_job": run.usage.server.map(|usage| usage.cpu_nanos_per_message),
             "driver_cores": run.usage.generator_busy_share,
@@ -109,7 +109,7 @@ impl Report<'_> {
         self.knows_shards.then_some(place % self.plan.shards)
     }
 
-    fn text(&self) -> String {
+    fn text(&self, run: &RunResult) -> String {
         let mut text =
             format!("  queue    {}\n", self.group.as_deref().unwrap_or("a pull consumer, batch 1"));
         text += "\n  worker        work  node  shard        jobs  utilisation\n";
@@ -121,8 +121,8 @@ impl Report<'_> {
             let share = if work.is_zero() { "-" } else { &share };
             text += &format!("  {index:>6}  {work:>10?}  {node:>4}  {shard:>5}  {jobs:>10}  {share:>11}\n");
         }
-        let [jobs, rate] = [self.jobs as f64, self.jobs as f64 / self.seconds].map(grouped);
-        let Report { seconds, lost, repeated, .. } = self;
+        let [jobs, rate] = [self.jobs as f64, run.rates.delivered_per_second].map(grouped);
+        let (seconds, lost, repeated) = (run.rates.seconds, run.counts.lost, self.repeated);
         text += &format!("\n  jobs     {jobs} in {seconds:.2} s, {rate} per second; ");
         text += &format!("{lost} lost, {repeated} repeated\n  waiting  {}\n", summary(&self.figures.waiting));
         if !self.figures.trip.is_empty() {

@@ -88,6 +88,10 @@ impl<'p, 's> Rig<'p, 's> {
 
     /// Returns whether further phases can be trusted, which they cannot after a signal or an outage.
     pub fn end_phase(&mut self) -> bool {
+        if self.client.session.meter.recorder.counts.disconnects > 0 {
+            // The outage explains it.
+            self.client.session.leader_change = None;
+        }
         self.stage.end(&mut self.client);
         self.client.tolerate_losses(false);
         (self.client.session.meter, self.client.heeds_signals) = (Meter::unpaced(), true);
@@ -97,7 +101,7 @@ impl<'p, 's> Rig<'p, 's> {
     /// Ends the connections. A wrong answer that a drill has passed over is a fault too.
     pub fn close<T>(mut self, outcome: Result<T, String>) -> Result<T, String> {
         self.end_phase();
-        match (outcome, self.client.session.wrong_answer) {
+        match (outcome, self.client.session.wrong_answer.or(self.client.session.leader_change)) {
             (Err(fault), Some(answer)) => Err(format!("{fault}; {answer}")),
             (Ok(_), Some(answer)) => Err(answer),
             (outcome, None) => outcome,

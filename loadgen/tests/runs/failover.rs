@@ -1,7 +1,8 @@
 //! A cluster that loses nodes under load.
 
 use crate::connecting::streams;
-use crate::support::{Running, Secrets, await_true, words};
+use crate::fake_host::FakeHost;
+use crate::support::{Running, Secrets, await_true, command, loadgen, words};
 use ringbolt_loadgen::outage::Outage;
 use ringbolt_loadgen::result::RunResult;
 use ringbolt_testkit::Server;
@@ -9,7 +10,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 struct Cluster {
     nodes: Vec<Server>,
@@ -164,8 +165,12 @@ fn connections_return_when_a_node_does() {
 }
 
 impl Cluster {
+    fn nats_addresses(&self) -> String {
+        Vec::from_iter(self.nodes.iter().map(|node| node.nats.as_str())).join(",")
+    }
+
     fn store_load(&self, flags: &str) -> Running {
-        let addresses = Vec::from_iter(self.nodes.iter().map(|node| node.nats.as_str())).join(",");
+        let addresses = self.nats_addresses();
         let mut running = Running::start(&format!("{flags} --address {addresses} --replicas 3 -d 1m"));
         running.await_line(is_delivering);
         running
@@ -226,25 +231,25 @@ fn readers_and_batch_publishers_go_on_without_their_node() {
     }
 }
 
-/// A port in front of a server. Once `is_armed` is set, it holds back one acknowledgement for `silence` and
-/// then answers with an error instead, like a node whose leader has stalled and lost its office.
-fn stalling_proxy(server: &str, is_armed: Arc<AtomicBool>, silence: Duration) -> String {
-    const REFUSAL: &str = r#"{"error":{"code":503,"err_code":10008,"description":"the leader has changed"}}"#;
+const REFUSAL: &str = r#"{"error":{"code":503,"err_code":10008,"description":"the leader has changed"}}"#;
+
+/// A port in front of a server, which replaces or drops each acknowledgement as `change` says.
+fn proxy(server: &str, change: impl Fn(String) -> Option<String> + Clone + Send + 'static) -> String {
     let (listener, server) = (TcpListener::bind("127.0.0.1:0").expect("a port"), server.to_owned());
     let address = listener.local_addr().expect("its address").to_string();
     let relay = move |mut client: TcpStream| {
         let upstream = TcpStream::connect(&server).expect("the server runs");
         let [mut from, mut to] = [&client, &upstream].map(|end| end.try_clone().expect("a descriptor"));
         std::thread::spawn(move || std::io::copy(&mut from, &mut to));
-        let is_armed = Arc::clone(&is_armed);
+        let change = change.clone();
         std::thread::spawn(move || -> std::io::Result<()> {
             let mut lines = BufReader::new(upstream).lines();
             while let Some(mut line) = lines.next().transpose()? {
                 if line.starts_with("MSG ") {
                     let mut payload = lines.next().transpose()?.unwrap_or_default();
-                    if payload.starts_with("{\"stream\":") && is_armed.swap(false, Ordering::Relaxed) {
-                        std::thread::sleep(silence);
-                        payload = REFUSAL.to_owned();
+                    if payload.starts_with("{\"stream\":") {
+                        let Some(changed) = change(payload) else { continue };
+                        payload = changed;
                     }
                     let (head, _length) = line.rsplit_once(' ').expect("it has a length");
                     line = format!("{head} {}\r\n{payload}", payload.len());
@@ -261,8 +266,15 @@ fn stalling_proxy(server: &str, is_armed: Arc<AtomicBool>, silence: Duration) ->
 #[test]
 fn an_outage_that_ends_in_an_error_begins_at_the_last_acknowledgement() {
     let (server, is_armed) = (Server::start(&[]), Arc::new(AtomicBool::new(false)));
-    let silence = Duration::from_millis(1400);
-    let proxy = stalling_proxy(&server.nats, Arc::clone(&is_armed), silence);
+    let (silence, stalls) = (Duration::from_millis(1400), Arc::clone(&is_armed));
+    // Like a node whose leader has stalled and lost its office.
+    let proxy = proxy(&server.nats, move |answer| {
+        if !stalls.swap(false, Ordering::Relaxed) {
+            return Some(answer);
+        }
+        std::thread::sleep(silence);
+        Some(REFUSAL.to_owned())
+    });
     let mut running =
         Running::start(&format!("streams stream-publish --address {proxy},{} -d 1m", server.nats));
     running.await_load();
@@ -273,6 +285,48 @@ fn an_outage_that_ends_in_an_error_begins_at_the_last_acknowledgement() {
     let reasons = run.verdict.reasons.join("\n");
     assert!(reasons.contains("the leader has changed") && !reasons.contains('{'), "{reasons}");
     assert!(reasons.contains("1 of") && !reasons.contains("were lost"), "{reasons}");
+}
+
+#[test]
+fn the_verdict_names_the_message_that_was_refused() {
+    let server = Server::start(&[]);
+    let proxy = proxy(&server.nats, |answer| match answer.rsplit(':').next() {
+        Some("5}") => None,
+        Some("6}") => Some(REFUSAL.to_owned()),
+        _ => Some(answer),
+    });
+    let flags = format!("streams stream-publish --window 4 --address {proxy},{} -d 2s", server.nats);
+    let (run, finished) = Running::start(&flags).finish();
+    assert!(run.verdict.reasons[0].contains("the acknowledgement of 6 in"), "{}", finished.stdout);
+}
+
+#[test]
+fn a_dead_address_at_the_start_of_a_drill_is_an_error() {
+    let mut cluster = Cluster::start(false);
+    cluster.nodes[2].kill();
+    for kind in ["streams stream-publish", "tasks saturated"] {
+        let finished = loadgen(&words(&format!("{kind} --address {} -d 100ms", cluster.nats_addresses())));
+        let is_named = finished.stderr.contains(&format!("cannot connect to {}", cluster.nodes[2].nats));
+        assert!(finished.code == Some(2) && is_named, "{}{}", finished.stdout, finished.stderr);
+    }
+}
+
+#[test]
+fn a_series_of_stream_publishers_takes_several_addresses() {
+    let (cluster, host) = (Cluster::start(false), FakeHost::new());
+    let flags = format!("--workload stream-publish --replicas 3 --address {}", cluster.nats_addresses());
+    for (series, first) in [
+        ("sweep --from 1k --to 1100 --steps 2 -d 1200ms", "1"),
+        ("ab --profile latency --rounds 1 --rate 100 -d 200ms", "b1"),
+    ] {
+        let mut command = command();
+        command.args(words(&format!("{series} {flags} --warm-up 0s --out")));
+        let output = command.arg(host.path()).env("RINGBOLT_TUNE", host.tuner()).output().expect("it runs");
+        let run = RunResult::load(&host.path().join(first).join("run.json"));
+        let run = run.unwrap_or_else(|error| panic!("{error}: {output:?}"));
+        assert_eq!(run.workload.address, cluster.nats_addresses());
+        assert!(run.counts.delivered > 0 && run.usage.server.is_some(), "{output:?}");
+    }
 }
 
 /// The other requests of an open loop are answered meanwhile.
@@ -294,14 +348,60 @@ fn is_delivering(line: &str) -> bool {
     line.contains(" delivered/s") && !line.contains(" 0 delivered/s")
 }
 
-/// The run waits for 20 s before it gives up the jobs that the node holds.
+#[test]
+fn a_drill_that_loses_jobs_ends_soon_with_one_count_and_one_rate() {
+    let mut cluster = Cluster::start(false);
+    let addresses = cluster.nats_addresses();
+    let mut running = Running::start(&format!("tasks calls --rate 100 --address {addresses} -d 8s"));
+    running.await_load();
+    // The node takes these jobs with it.
+    cluster.nodes[1].freeze(Duration::from_secs(120));
+    running.await_load();
+    cluster.nodes[1].kill();
+    running.await_line(|line| line.trim_start().starts_with("8 s"));
+    let ended = Instant::now();
+    let (run, finished) = running.finish();
+    let figures = &run.particulars.as_ref().expect("a run of tasks").figures;
+    assert!(
+        run.counts.lost > 0 && ended.elapsed() < Duration::from_secs(15),
+        "{:?} {}",
+        ended.elapsed(),
+        finished.stdout
+    );
+    assert_eq!(figures["lost"], run.counts.lost);
+    assert_eq!(figures["rate_per_second"], run.rates.delivered_per_second);
+}
+
+#[test]
+fn the_status_of_a_new_leader_is_a_wrong_answer_only_without_an_outage() {
+    const STATUS: &str = "NATS/1.0 409 Leadership Change\r\n\r\n";
+    for has_outage in [false, true] {
+        let server = Server::start(&[]);
+        let (first, clients) = front(&server.nats, Arc::default());
+        let flags = format!("tasks saturated --workers 2x0s --rate 20 --address {first},{}", server.nats);
+        let mut running = Running::start(&format!("{flags} -d 3s"));
+        running.await_load();
+        for mut client in clients.lock().expect("no panic").iter() {
+            let _may_have_ended =
+                client.write_all(format!("HMSG a 2 {0} {0}\r\n{STATUS}\r\n", STATUS.len()).as_bytes());
+            if has_outage {
+                drop(client.shutdown(Shutdown::Both));
+            }
+        }
+        let (run, finished) = running.finish();
+        let is_quoted = run.verdict.reasons.iter().any(|reason| reason.contains("NATS/1.0 409"));
+        assert_eq!((is_quoted, run.outages.len()), (!has_outage, has_outage.into()), "{}", finished.stdout);
+    }
+}
+
+/// The clean-up waits for the node.
 #[test]
 fn the_jobs_that_a_stalled_node_stores_after_the_run_are_removed() {
     let cluster = Cluster::start(false);
-    let addresses = Vec::from_iter(cluster.nodes.iter().map(|node| node.nats.as_str())).join(",");
+    let addresses = cluster.nats_addresses();
     let mut running = Running::start(&format!("tasks calls --rate 100 --address {addresses} -d 3s"));
     running.await_load();
-    let (stall, began) = (Duration::from_secs(35), std::time::Instant::now());
+    let (stall, began) = (Duration::from_secs(35), Instant::now());
     cluster.nodes[1].freeze(stall);
     let (run, finished) = running.finish();
     assert!(run.counts.lost > 0 && !finished.stderr.contains("cannot clean up"), "{}", finished.stderr);
@@ -312,7 +412,7 @@ fn the_jobs_that_a_stalled_node_stores_after_the_run_are_removed() {
 #[test]
 fn a_closed_loop_of_jobs_goes_on_after_its_window_was_lost() {
     let mut cluster = Cluster::start(false);
-    let addresses = Vec::from_iter(cluster.nodes.iter().map(|node| node.nats.as_str())).join(",");
+    let addresses = cluster.nats_addresses();
     let mut running =
         Running::start(&format!("tasks saturated --workers 3x1ms --window 3 --address {addresses} -d 1m"));
     running.await_load();
@@ -325,7 +425,7 @@ fn workers_and_their_publisher_leave_a_node_that_is_killed_or_silent() {
     for is_killed in [true, false] {
         let mut cluster = Cluster::start(false);
         let flags = "tasks waiting --queue memory --workers 3x1ms --rate 100";
-        let addresses = Vec::from_iter(cluster.nodes.iter().map(|node| node.nats.as_str())).join(",");
+        let addresses = cluster.nats_addresses();
         let mut running = Running::start(&format!("{flags} --address {addresses} -d 1m"));
         running.await_line(is_delivering);
         if is_killed {
@@ -348,7 +448,7 @@ fn long_running_tasks_go_on_without_a_node() {
         "suspended --tasks 6000 --rate 500",
     ] {
         let mut cluster = Cluster::start(false);
-        let addresses = Vec::from_iter(cluster.nodes.iter().map(|node| node.nats.as_str())).join(",");
+        let addresses = cluster.nats_addresses();
         let time = if load.starts_with("suspended") { "1ms" } else { "1m" };
         let mut running = Running::start(&format!("tasks {load} --address {addresses} -d {time}"));
         running.await_load();
@@ -365,15 +465,18 @@ fn long_running_tasks_go_on_without_a_node() {
     }
 }
 
-/// A port in front of a server, and the sockets of its clients. Without a server, it closes them unanswered.
-fn front(server: Option<String>) -> (String, Arc<Mutex<Vec<TcpStream>>>) {
+/// A port in front of a server, and the sockets of its clients. Once it `is_down`, it closes them unanswered.
+fn front(server: &str, is_down: Arc<AtomicBool>) -> (String, Arc<Mutex<Vec<TcpStream>>>) {
     let (listener, clients) =
         (TcpListener::bind("127.0.0.1:0").expect("a port"), Arc::new(Mutex::new(vec![])));
     let (address, kept) = (listener.local_addr().expect("its address").to_string(), Arc::clone(&clients));
+    let server = server.to_owned();
     let relay = move |client: TcpStream| {
         kept.lock().expect("no panic").push(client.try_clone().expect("a descriptor"));
-        let Some(server) = &server else { return drop(client.shutdown(Shutdown::Both)) };
-        let upstream = TcpStream::connect(server).expect("the server runs");
+        if is_down.load(Ordering::Relaxed) {
+            return drop(client.shutdown(Shutdown::Both));
+        }
+        let upstream = TcpStream::connect(&server).expect("the server runs");
         for ends in [[&client, &upstream], [&upstream, &client]] {
             let [mut from, mut to] = ends.map(|end| end.try_clone().expect("a descriptor"));
             std::thread::spawn(move || std::io::copy(&mut from, &mut to));
@@ -386,12 +489,14 @@ fn front(server: Option<String>) -> (String, Arc<Mutex<Vec<TcpStream>>>) {
 #[test]
 fn a_node_that_resets_a_login_is_passed_over_at_once() {
     let server = Server::start(&[]);
-    let ((first, clients), (second, attempts)) = (front(Some(server.nats.clone())), front(None));
+    let ((first, clients), is_down) = (front(&server.nats, Arc::default()), Arc::default());
+    let (second, attempts) = front(&server.nats, Arc::clone(&is_down));
     let mut running = Running::start(&format!(
         "streams stream-publish --rate 100 --address {first},{second},{} -d 1m",
         server.nats
     ));
     running.await_load();
+    is_down.store(true, Ordering::Relaxed);
     attempts.lock().expect("no panic").clear();
     clients.lock().expect("no panic").iter().for_each(|client| drop(client.shutdown(Shutdown::Both)));
     (0..2).for_each(|_| running.await_line(is_delivering));
@@ -402,7 +507,7 @@ fn a_node_that_resets_a_login_is_passed_over_at_once() {
 #[test]
 fn a_request_that_is_always_refused_is_no_outage() {
     let server = Server::start(&[]);
-    let addresses = format!("{},{}", server.nats, front(Some(server.nats.clone())).0);
+    let addresses = format!("{},{}", server.nats, front(&server.nats, Arc::default()).0);
     let flags = format!("streams batch-atomic --batch 2000 --rate 10k -d 1s --address {addresses}");
     let (run, finished) = Running::start(&flags).finish();
     assert!(

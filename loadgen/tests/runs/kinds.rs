@@ -487,3 +487,35 @@ fn every_consumer_follows_a_stream_at_a_fixed_rate() {
     }
     assert_nothing_is_left(&server);
 }
+
+#[test]
+fn a_closed_loop_of_mixed_tasks_counts_only_what_finished_in_its_time() {
+    let server = Server::start(&[]);
+    // Each task sleeps for a second.
+    let flags = "tasks mixed --window 20 --mix timer=1 --capabilities 1 --tenants 1 --warm-up 0s -d 300ms";
+    let (run, finished) = saved(&format!("{flags} --address {}", server.nats));
+    assert_eq!((run.counts.delivered, run.rates.delivered_per_second), (20, 0.0), "{}", finished.stdout);
+}
+
+#[test]
+fn an_existing_file_as_the_output_fails_before_the_run() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let phases = concat!("phases ", env!("CARGO_MANIFEST_DIR"), "/workloads/busy-hour.toml");
+    for flags in [
+        "-d 1s",
+        "streams kv-put",
+        "tasks calls",
+        "sweep --from 1k --to 2k",
+        "fleet --processes 1 --",
+        "validate",
+        "peers --rows request --rounds 1 -d 100ms",
+        phases,
+    ] {
+        // A run that began would fail for lack of a server.
+        let mut command = crate::support::command();
+        command.env("RINGBOLT_SERVER", file.path()).args(words(flags)).arg("--out").arg(file.path());
+        let output = command.output().expect("it runs");
+        let is_first = output.stderr.starts_with(b"ringbolt-loadgen: cannot write to");
+        assert!(output.status.code() == Some(2) && is_first, "{flags}: {output:?}");
+    }
+}

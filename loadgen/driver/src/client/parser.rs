@@ -139,7 +139,9 @@ fn pass_on(
         Ok(()) => session.heard_at = session.now,
         Err(fault) if session.is_drill => {
             session.is_troubled = true;
-            session.wrong_answer.get_or_insert(fault);
+            let is_new_leader = message.headers.starts_with(b"NATS/1.0 409");
+            let first = if is_new_leader { &mut session.leader_change } else { &mut session.wrong_answer };
+            first.get_or_insert(fault);
             load.notice(Change::WrongAnswer, session);
         }
         Err(fault) => return Err(fault),

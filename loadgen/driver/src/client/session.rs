@@ -25,8 +25,9 @@ pub struct Session {
     pub waiting: Waiting,
     /// A drill has lost a connection or got a wrong answer, so requests may be lost and steps repeated.
     pub is_troubled: bool,
-    /// The first of a drill.
+    /// The first of a drill, and its first with the status 409.
     pub wrong_answer: Option<String>,
+    pub leader_change: Option<String>,
     /// What the last turn could not send.
     pub backlog_bytes: usize,
     pub(super) lines: Vec<Line>,
@@ -91,6 +92,7 @@ impl Session {
             waiting: Waiting::Sleeping,
             is_troubled: false,
             wrong_answer: None,
+            leader_change: None,
             backlog_bytes: 0,
             lines: (0..connections).map(|_| Line::default()).collect(),
             dirty: Vec::new(),

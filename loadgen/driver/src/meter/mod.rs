@@ -25,6 +25,8 @@ pub struct Meter {
     pub recorder: Recorder,
     /// Of the measured part: where it shows its progress, as which driver.
     pub progress: Option<(Arc<Shared>, usize)>,
+    /// Its time has ended, so further answers add nothing to its rate.
+    pub is_over: bool,
     /// Of an open loop.
     pacer: Option<Pacer>,
     /// When each unanswered request was due, and how late it was sent.
@@ -43,8 +45,8 @@ impl Meter {
             Pacing::Open { rate, poisson } => Some(Pacer::new(rate, share, poisson, seed)),
             Pacing::Closed { .. } => None,
         };
-        let (recorder, lateness) = (Recorder::new(window), VecDeque::new());
-        Meter { origin: 0, recorder, progress: None, pacer, lateness, held_at: 0, shown_at: 0 }
+        let (recorder, lateness, is_over) = (Recorder::new(window), VecDeque::new(), false);
+        Meter { origin: 0, recorder, progress: None, is_over, pacer, lateness, held_at: 0, shown_at: 0 }
     }
 
     /// A closed loop that is no part of a result.
@@ -106,7 +108,11 @@ impl Meter {
     #[inline]
     pub fn answered(&mut self, due: Option<u64>, now: u64, messages: u64, bytes_each: usize) {
         let at = if self.pacer.is_some() { now - self.origin } else { self.within(now) };
-        self.recorder.received(at, messages, messages * bytes_each as u64);
+        self.recorder.received(
+            if self.is_over { u64::MAX } else { at },
+            messages,
+            messages * bytes_each as u64,
+        );
         let Some(due) = due else { return };
         let (intended, latency) = (self.within(due), now.saturating_sub(due));
         self.recorder.timeline.count(intended, -(messages as i64));

@@ -66,10 +66,10 @@ impl<'s> Publisher<'s> {
         let writer = &mut self.writers[(token % count) as usize];
         let sequence = writer.acknowledged + 1;
         if token / count != sequence || !writer.confirms(message.payload, sequence) {
-            return Err(unexpected(
-                &format!("the acknowledgement of {sequence} in {}", writer.store.name),
-                message,
-            ));
+            // A refusal may overtake the answers to earlier messages.
+            let is_refusal = !message.headers.is_empty() || message.payload.starts_with(b"{\"error\"");
+            let (name, named) = (&writer.store.name, if is_refusal { token / count } else { sequence });
+            return Err(unexpected(&format!("the acknowledgement of {named} in {name}"), message));
         }
         writer.acknowledged = sequence;
         writer.sent_at.pop_front().ok_or_else(stray)

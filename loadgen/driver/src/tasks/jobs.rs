@@ -70,8 +70,7 @@ pub struct Jobs<'p> {
     pub last_job: u64,
     pub delivered: Spread,
     pub results: Spread,
-    /// Jobs that had reached no worker when the run gave up waiting.
-    pub lost: u64,
+
     /// A closed loop no longer waits for the jobs before this one, because an outage may have lost them.
     awaited_from: u64,
     /// Of the jobs from that one on.
@@ -87,7 +86,7 @@ pub struct Jobs<'p> {
     inboxes: Vec<String>,
     payload_bytes: usize,
     pattern: Pattern,
-    /// When a closed loop stops publishing.
+    /// When it stops publishing.
     ends_at: u64,
     header_block: Vec<u8>,
     result_subject: Vec<u8>,
@@ -135,7 +134,6 @@ impl<'p> Jobs<'p> {
             last_job: u64::MAX,
             delivered: Spread::default(),
             results: Spread::default(),
-            lost: 0,
             awaited_from: 0,
             finished: 0,
             gives_up_at: None,
@@ -183,9 +181,11 @@ impl<'p> Jobs<'p> {
     pub fn run(&mut self, client: &mut Client, time: Duration) -> Result<(), String> {
         client.patience = if self.setup.queue != Queue::Memory { PATIENCE } else { MEMORY_PATIENCE };
         self.ends_at = client.session.read_clock().saturating_add(time.as_nanos() as u64);
-        match client.run(self, time) {
+        let pressed = client.press(self, time);
+        self.ends_at = client.session.now;
+        match pressed.and_then(|()| client.settle(self)) {
             Ok(()) => client.flush(self)?,
-            Err(error) if error.starts_with(SILENT) => self.lost = self.published - self.delivered.distinct,
+            Err(error) if error.starts_with(SILENT) => {}
             Err(error) => return Err(error),
         }
         self.shortfall()
@@ -428,6 +428,10 @@ impl Load for Jobs<'_> {
             self.gives_up_at = (self.finished == 0).then_some(session.now + GIVE_UP_NANOS);
             (self.awaited_from, self.finished) = (self.published, 0);
         }
-        Ok(self.finish_work(session))
+        let done_at = self.finish_work(session);
+        match done_at.is_none() && session.gives_up(session.heard_at.max(self.ends_at)) {
+            true => Err(format!("{SILENT} the last jobs of a drill")),
+            false => Ok(done_at),
+        }
     }
 }

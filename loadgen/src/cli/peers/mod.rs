@@ -91,6 +91,7 @@ impl PeersArgs {
             peers.rows.iter().for_each(|row| show(row, &peers.builds));
             return destination.write(|folder| report::write(&peers, folder)).map(|()| ExitCode::SUCCESS);
         }
+        destination.create()?;
         let mut peers = Peers {
             started_unix_millis: about::now_unix_millis(),
             command_line: std::env::args().collect(),

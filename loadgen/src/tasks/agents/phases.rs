@@ -174,6 +174,7 @@ pub fn mixed(
     rig.begin_measuring()?;
     history.record(scene, requests.progress, |time| rig.client.press(&mut run, time))?;
     rig.stage.stop_clock(Some(Duration::ZERO));
+    rig.client.session.meter.is_over = true;
     rig.client.settle(&mut run)?;
     if !rig.end_phase() {
         return Ok(Figures::new());
