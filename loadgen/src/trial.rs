@@ -10,7 +10,6 @@ use crate::progress::Reporter;
 use crate::remote::Remote;
 use crate::result::RunResult;
 use crate::targets::Target;
-
 use crate::workload::{Pacing, Ramp, Workload};
 use crate::{cores, engine, find_max, streams, tasks};
 use ringbolt_driver::messages::own_prefix;

@@ -5,7 +5,7 @@ use crate::transport::Credentials;
 use ringbolt_protocol::nats::client::encode;
 use std::sync::Arc;
 
-/// The first token of the subjects in that file.
+/// The first token of the subjects in `workloads/production.conf`.
 pub const PREFIX: &str = "rb";
 
 /// How a subject's messages reach their subscriber.

@@ -75,7 +75,6 @@ impl AbArgs {
                 ));
             }
         }
-
         let overridden = [
             ("--server-pid", !is_running && !self.run.shared.server_pid.is_empty()),
             ("--server-flags", self.run.process.server_flags.is_some()),

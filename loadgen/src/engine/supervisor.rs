@@ -40,7 +40,6 @@ pub(super) fn supervise(
     bench: Bench<'_>,
     shared: &Shared,
     (window, awaits_drivers): (Window, bool),
-
     reporter: &mut Reporter,
 ) -> Result<Outcome, String> {
     let (workload, mut observer) = (bench.workload, Observer::new(bench));

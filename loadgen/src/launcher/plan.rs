@@ -24,7 +24,7 @@ pub struct ServerPlan {
     /// The cores of each further node, with which it forms a cluster.
     pub other_cores: Vec<String>,
     pub storage: Storage,
-    /// What [`ServerPlan::require_login`] has chosen.
+    /// What `require_login` has chosen.
     pub token: Option<String>,
 }
 

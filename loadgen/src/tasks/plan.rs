@@ -10,6 +10,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 const WORKERS_MAX: usize = 1000;
+const KINDS: [(&str, Kind); 6] = [
+    ("plain", Kind::Plain),
+    ("output", Kind::Output),
+    ("children", Kind::Children),
+    ("signal", Kind::Signal),
+    ("timer", Kind::Timer),
+    ("lasting", Kind::Lasting),
+];
+/// The least is that of `ringbolt task setup`: half of it is a step's deadline.
+const MAX_AGES: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(10_000 * 3600)];
 
 type Times = Vec<Duration>;
 
@@ -74,6 +84,34 @@ pub struct Plan {
     /// Where those keep their files, if the load may watch that.
     #[arg(skip)]
     pub stores: Vec<PathBuf>,
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct Mix {
+    /// Number of capabilities
+    #[arg(long, value_name = "N", default_value_t = 100, help_heading = "Mixed")]
+    #[arg(value_parser = value_parser!(u32).range(1..=10_000))]
+    pub capabilities: u32,
+    /// Number of tenants, or 0 for none [default: 1000, or 10 with --address]
+    #[arg(long, value_name = "N", default_value_t = 1000, hide_default_value = true, help_heading = "Mixed")]
+    // The deletion of each tenant reads all tasks of a running server.
+    #[arg(default_value_if("address", ArgPredicate::IsPresent, "10"))]
+    pub tenants: u32,
+    /// Without this, the sizes vary.
+    #[arg(skip)]
+    pub input_bytes: Option<usize>,
+    /// Shares of the kinds output, children, signal, timer and lasting; the rest is plain
+    #[arg(long, value_name = "KIND=SHARE,...")]
+    #[arg(default_value = "output=0.1,children=0.05,signal=0.05,timer=0.05", help_heading = "Mixed")]
+    pub mix: String,
+    #[arg(skip)]
+    pub shares: Vec<(f64, Kind)>,
+    /// How long tasks and output are kept
+    #[arg(long, value_name = "TIME", value_parser = parse_age, default_value = "2m", help_heading = "Mixed")]
+    pub max_age: Duration,
+    /// Fail if memory or disk changes by more than this share from the run's middle third to its last
+    #[arg(long, value_name = "SHARE", value_parser = parse_share, help_heading = "Mixed")]
+    pub drift: Option<f64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -204,45 +242,6 @@ fn parse_workers(text: &str) -> Result<Times, String> {
         workers.extend(std::iter::repeat_n(parse_time(time)?, count));
     }
     Ok(workers)
-}
-
-const KINDS: [(&str, Kind); 6] = [
-    ("plain", Kind::Plain),
-    ("output", Kind::Output),
-    ("children", Kind::Children),
-    ("signal", Kind::Signal),
-    ("timer", Kind::Timer),
-    ("lasting", Kind::Lasting),
-];
-/// The least is that of `ringbolt task setup`: half of it is a step's deadline.
-const MAX_AGES: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(10_000 * 3600)];
-
-#[derive(Args, Clone, Debug)]
-pub struct Mix {
-    /// Number of capabilities
-    #[arg(long, value_name = "N", default_value_t = 100, help_heading = "Mixed")]
-    #[arg(value_parser = value_parser!(u32).range(1..=10_000))]
-    pub capabilities: u32,
-    /// Number of tenants, or 0 for none [default: 1000, or 10 with --address]
-    #[arg(long, value_name = "N", default_value_t = 1000, hide_default_value = true, help_heading = "Mixed")]
-    // The deletion of each tenant reads all tasks of a running server.
-    #[arg(default_value_if("address", ArgPredicate::IsPresent, "10"))]
-    pub tenants: u32,
-    /// Without this, the sizes vary.
-    #[arg(skip)]
-    pub input_bytes: Option<usize>,
-    /// Shares of the kinds output, children, signal, timer and lasting; the rest is plain
-    #[arg(long, value_name = "KIND=SHARE,...")]
-    #[arg(default_value = "output=0.1,children=0.05,signal=0.05,timer=0.05", help_heading = "Mixed")]
-    pub mix: String,
-    #[arg(skip)]
-    pub shares: Vec<(f64, Kind)>,
-    /// How long tasks and output are kept
-    #[arg(long, value_name = "TIME", value_parser = parse_age, default_value = "2m", help_heading = "Mixed")]
-    pub max_age: Duration,
-    /// Fail if memory or disk changes by more than this share from the run's middle third to its last
-    #[arg(long, value_name = "SHARE", value_parser = parse_share, help_heading = "Mixed")]
-    pub drift: Option<f64>,
 }
 
 fn parse_age(text: &str) -> Result<Duration, String> {

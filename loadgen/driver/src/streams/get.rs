@@ -24,7 +24,6 @@ pub struct Getter<'s> {
     free: Vec<u64>,
     /// The tokens in the order of their requests, with the time of sending, from the oldest unanswered one.
     sent: VecDeque<(u64, u64)>,
-
     random: u64,
     /// The length of the API's own subject, with which `subject` begins.
     api_bytes: usize,

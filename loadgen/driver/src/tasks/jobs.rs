@@ -70,7 +70,6 @@ pub struct Jobs<'p> {
     pub last_job: u64,
     pub delivered: Spread,
     pub results: Spread,
-
     /// A closed loop no longer waits for the jobs before this one, because an outage may have lost them.
     awaited_from: u64,
     /// Of the jobs from that one on.

@@ -158,7 +158,6 @@ pub fn script<'s>(scene: &'s Scene<'_>) -> Script<'s> {
 pub fn mixed(
     rig: &mut Rig<'_, '_>,
     requests: &Requests<'_>,
-
     history: &mut History,
 ) -> Result<Figures, String> {
     let (scene, mix) = (rig.scene, &rig.scene.plan.mix);
