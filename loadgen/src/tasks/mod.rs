@@ -90,10 +90,12 @@ fn drive<'p>(plan: &'p Plan, scene: &Scene<'_>, stage: &mut Stage<'_>) -> Result
         .run(&mut rig.client, workload.warm_up)
         .and_then(|()| names.await_settled(scene, load.published, PATIENCE));
     leftovers.has_unanswered_tasks = plan.queue == Queue::Tasks && load.shortfall().is_some();
-    let earlier_jobs = load.published;
+    let (earlier_jobs, earlier) = (load.published, rig.client.session.meter.recorder.counts);
     load.figures = Figures::new(plan.workers.len());
     load.last_job = workload.count.map_or(u64::MAX, |jobs| earlier_jobs + jobs);
     rig.begin_measuring()?;
+    // Jobs that the warm-up has lost count too.
+    rig.client.session.meter.recorder.counts.expected += earlier.expected.saturating_sub(earlier.delivered);
     let began = Instant::now();
     let worked = warmed.and_then(|()| load.run(&mut rig.client, workload.duration));
     let silence = load.silence(&mut rig.client.session);

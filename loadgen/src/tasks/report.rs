@@ -88,9 +88,8 @@ impl Report<'_> {
         let workers: Vec<Value> = self.places().map(worker).collect();
         json!({
             "group": self.group,
-            "jobs": self.jobs, "seconds": run.rates.seconds,
+            "jobs": self.jobs, "seconds": self.seconds, "repeated": self.repeated,
             "rate_per_second": run.rates.delivered_per_second, "lost": run.counts.lost,
-            "repeated": self.repeated,
             "stored_results": self.stored_results, "repeated_results": self.repeated_results,
             "cpu_nanos_per_job": run.usage.server.map(|usage| usage.cpu_nanos_per_message),
             "driver_cores": run.usage.generator_busy_share,
