@@ -3,12 +3,12 @@
 
 mod ab;
 mod compare;
-mod conclusion;
 mod crowd;
 mod demo;
 mod fleet;
 mod given;
 mod io;
+mod limit;
 mod pairs;
 mod peers;
 mod phases;
@@ -127,7 +127,7 @@ enum Sub {
     /// a job's scheduled publish time to the start of work. The run fails if a job is lost or repeated.
     Tasks(tasks::TasksArgs),
     /// Run the baseline relay, which only copies bytes
-    Limit(crate::limit::Plan),
+    Limit(limit::Plan),
     /// Print a shell completion script
     Completions {
         /// Shell to generate the script for
@@ -192,7 +192,7 @@ pub fn main() -> ExitCode {
         Some(Sub::Fleet(args)) => args.run(),
         Some(Sub::Demo(args)) => args.run(),
         Some(Sub::Crowd(args)) => crate::crowd::run(&args.plan, &args.trial()?),
-        Some(Sub::Limit(plan)) => crate::limit::run(plan),
+        Some(Sub::Limit(plan)) => limit::run(plan),
         Some(Sub::Peers(args)) => args.run(),
         Some(Sub::Streams(args)) => args.run(),
         Some(Sub::StreamsCapacity(args)) => capacity::run(&args.plan, &args.common.site()?),
@@ -201,7 +201,7 @@ pub fn main() -> ExitCode {
         Some(Sub::Validate(args)) => args.run(),
         Some(Sub::Completions { shell }) => Ok(print(&manual::completions(command(), *shell))),
         Some(Sub::Man) => Ok(print(&manual::man_page(command()))),
-        None => conclusion::measure_and_conclude(&cli.run.trial()?, &cli.run.shared.output),
+        None => cli.run.shared.output.conclude(&cli.run.trial()?),
     });
     // The other commands print runs, and a run carries its own builds.
     let has_plain_figures = match &cli.command {

@@ -53,6 +53,7 @@ impl PhasesArgs {
             return Ok(ExitCode::SUCCESS);
         }
         let destination = Destination { out: self.out.clone(), quiet: self.quiet };
+        destination.create()?;
         let (first, server) = reach(&phases)?;
         let label = |loads: &Vec<Member>| {
             Vec::from_iter(loads.iter().map(|load| load.trial.workload.name.as_str())).join("\n")
@@ -102,7 +103,7 @@ fn measure(
     if let [Member { trial, .. }] = &mut loads[..] {
         // A started server has the certificates that were generated for the first phase.
         trial.workload.transport = first.workload.transport.clone();
-        (trial.workload.remote, trial.workload.admin) = (first.workload.remote.clone(), first.workload.admin);
+        (trial.remote, trial.workload.admin) = (first.remote.clone(), first.workload.admin);
         return Ok(vec![trial.measure_at(server, reporter)?]);
     }
     let mut runs = fleet::measure(&loads, server, reporter)?;

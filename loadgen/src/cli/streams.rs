@@ -1,15 +1,15 @@
 //! The flags of `streams`, `streams-scale` and `streams-capacity`.
 
-use super::conclusion::measure_and_conclude;
 use super::given::{CONNECTION, Given, first_of};
 use super::shared::{SharedArgs, StoreArgs, for_stores};
 use super::transport::Protocol;
 use crate::parse::{name_of, parse_time};
 use crate::streams::Operation::{BatchFast, KvGet, KvPut, KvWatch, Replay, StreamConsume, StreamPublish};
-use crate::streams::{self, Get, Plan, Site};
+use crate::streams::{self, Plan, Site};
 use crate::trial::{Job, Trial};
 use crate::workload::{Pacing, Sizes, Workload};
 use clap::{Args, Parser, value_parser};
+use ringbolt_driver::streams::Get;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -76,7 +76,7 @@ impl StreamsArgs {
         if let Some(after) = self.crash_after {
             return streams::crash(&self.plan, &trial.workload, &self.common.site()?, after, self.rounds);
         }
-        measure_and_conclude(&trial, &self.shared.output)
+        self.shared.output.conclude(&trial)
     }
 
     fn trial(&self) -> Result<Trial, String> {

@@ -68,6 +68,7 @@ impl ValidateArgs {
         let rows = chosen(&self.rows, ROWS, |row| row.0)?;
         let trials: Vec<Trial> = rows.into_iter().map(|row| self.trial(row)).collect::<Result<_, _>>()?;
         let destination = Destination { out: self.out.clone(), quiet: self.quiet };
+        destination.create()?;
         let mut series = Series::of(&trials).keeping_cut_runs();
         series.run(&mut destination.reporter(), |place, reporter| {
             let run = trials[place].measure(reporter)?;
@@ -82,10 +83,11 @@ impl ValidateArgs {
     }
 
     fn trial(&self, &(name, flags): &(&str, &str)) -> Result<Trial, String> {
-        let (address, dialect) = (self.address.as_deref(), self.transport.dialect());
+        let (address, dialect) = (self.address.as_deref(), self.transport.dialect.dialect);
         let mut trial = read(flags)?;
         (trial.workload.name, trial.workload.prefix) = (name.to_owned(), self.prefix.clone());
-        (trial.workload.dialect, trial.workload.transport) = (dialect, self.transport.transport(address)?);
+        trial.workload.dialect = dialect;
+        trial.workload.transport = self.transport.security.transport(self.transport.dialect, address)?;
         if trial.workload.count.is_none() {
             trial.workload.duration = self.duration;
         }

@@ -1,12 +1,10 @@
 //! Runs a workload on a pinned thread for each of its cores, and merges what those have measured.
 
-use super::meter::Meter;
-use super::recorder::{Recorder, Window};
-use super::shared::{ABORTED, Shared};
 use super::supervisor::{Outcome, supervise};
 use crate::client::Client;
 use crate::interrupts;
-use crate::observer::Observer;
+use crate::meter::{ABORTED, Meter, Recorder, Shared, Window};
+use crate::observer::Bench;
 use crate::outage::Timeline;
 use crate::progress::Reporter;
 use crate::workload::Workload;
@@ -36,13 +34,12 @@ pub struct Stage<'w> {
 /// Calls `drive` on each core. With `counts_answers`, the workload warms up before its [`Stage::begin`], and
 /// a closed loop is measured until its last answer. An error means that the run has no result.
 pub(crate) fn run_drivers<T: Send>(
-    workload: &Workload,
+    bench @ Bench { workload, .. }: Bench<'_>,
     counts_answers: bool,
-    server_pid: Option<u32>,
     reporter: &mut Reporter,
     drive: impl Fn(&mut Stage<'_>) -> Result<T, String> + Sync,
 ) -> Result<(Outcome, Vec<T>), String> {
-    crate::builds::begin_run();
+    crate::dialect::greetings::begin_run();
     let (shared, drive) = (Arc::new(Shared::new(workload.driver_cores.len())), &drive);
     let window =
         Window::of(if counts_answers { Duration::ZERO } else { workload.warm_up }, workload.duration);
@@ -66,10 +63,9 @@ pub(crate) fn run_drivers<T: Send>(
         let threads = Vec::from_iter((0..workload.driver_cores.len()).map(start));
         shared.prepared.wait();
         if !shared.stop.load(Ordering::Relaxed) {
-            reporter.connected();
+            reporter.on_connected.inspect(|wait| wait());
         }
-        let observer = Observer::new(workload, server_pid);
-        let outcome = supervise(workload, &shared, (window, awaits_drivers), observer, reporter);
+        let outcome = supervise(bench, &shared, (window, awaits_drivers), reporter);
         shared.observed.get_or_init(|| ());
         let ended =
             threads.into_iter().map(|thread| thread.join().map_err(|_| "a driver thread panicked")?);

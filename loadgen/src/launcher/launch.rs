@@ -3,7 +3,6 @@
 use super::program::{Program, find_ringbolt};
 use crate::dialect::Dialect;
 use crate::parse::{io_choice, parse_cores};
-use crate::production;
 use crate::transport::Transport;
 use ringbolt_ring::{Address, Backend};
 use serde::{Deserialize, Serialize};
@@ -15,6 +14,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 use tempfile::NamedTempFile;
 
+const PRODUCTION_CONFIG: &str = include_str!("../../workloads/production.conf");
 const ANY_LOCAL_PORT: &str = "127.0.0.1:0";
 const CONNECT_TIME_MAX: Duration = Duration::from_millis(200);
 const CLUSTER_NAME: &str = "tasks";
@@ -30,7 +30,7 @@ pub struct Launch {
     dialect: Dialect,
     is_unix: bool,
     /// Of the listener that is driven. The others stay on loopback.
-    ip: IpAddr,
+    pub(crate) ip: IpAddr,
     /// ringbolt-server admits only the clients that present it.
     pub(super) token: Option<String>,
     websocket: bool,
@@ -40,8 +40,8 @@ pub struct Launch {
     pub(super) storage: Storage,
     /// The server's place in a cluster, and the cluster address of each node.
     pub(super) cluster: Option<(usize, Vec<SocketAddr>)>,
-    /// The words before the program.
-    wrapper: Vec<String>,
+    /// A command before the program, which must replace itself with the words that follow.
+    pub(crate) wrapper: Vec<String>,
 }
 
 /// Where a started server gets a new directory for its streams.
@@ -118,15 +118,6 @@ impl Launch {
             return Err("--unix cannot be combined with TLS or WebSocket".to_owned());
         }
         Ok(Launch { is_unix: true, ..self })
-    }
-
-    pub(crate) fn on_ip(self, ip: IpAddr) -> Launch {
-        Launch { ip, ..self }
-    }
-
-    /// The server is started by this command, which must replace itself with the words that follow.
-    pub(crate) fn wrapped_in(self, wrapper: Vec<String>) -> Launch {
-        Launch { wrapper, ..self }
     }
 
     /// Chooses the port, and writes the configuration to `files`. The limits at which a peer would drop
@@ -206,7 +197,7 @@ impl Launch {
     ) -> Result<(Command, Listener), String> {
         let (mut command, name) = (self.command(program), self.ringbolt_listener()?);
         if self.production {
-            command.args(["nats", "-c"]).arg(write_file(files, production::CONFIG)?);
+            command.args(["nats", "-c"]).arg(write_file(files, PRODUCTION_CONFIG)?);
             // In this mode `--log` names a file, and every start would warn of the plain passwords.
             command.env("RINGBOLT_LOG", "error");
         } else if !self.ip.is_loopback() || self.token.is_some() {
@@ -311,7 +302,7 @@ impl Launch {
             text += &format!("server_name: node{node}\ncluster {{ {block} }}\n");
         }
         if self.production {
-            text += production::CONFIG;
+            text += PRODUCTION_CONFIG;
         }
         Ok(text)
     }

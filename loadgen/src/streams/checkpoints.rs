@@ -1,10 +1,10 @@
 //! Synchronous publishes during ringbolt's checkpoints and outside them, told apart by its metrics.
 
-use super::publish::Publisher;
 use crate::client::Client;
 use crate::histogram::{new_histogram, quantile};
-use crate::metrics::Metrics;
+use crate::remote::Remote;
 use hdrhistogram::Histogram;
+use ringbolt_driver::streams::Publisher;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -75,7 +75,7 @@ impl Checkpoints {
 }
 
 pub fn read(admin: SocketAddr) -> Result<Reading, String> {
-    let metrics = Metrics::read(admin)?;
+    let metrics = Remote::default().metrics(admin)?;
     let checkpoints = metrics.sum("ringbolt_stream_checkpoints_total")?;
     Ok((checkpoints as u64, metrics.sum("ringbolt_stream_checkpointing")? > 0.0))
 }

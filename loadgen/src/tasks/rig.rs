@@ -1,10 +1,13 @@
 //! One driver's part in a run of tasks: its names, its connections and its phases.
 
-use super::plan::{Plan, Tenure};
+use super::plan::Plan;
 use crate::client::{Client, Endpoint, Layout, Life, Place, Shard, await_cluster};
-use crate::engine::{Meter, Stage};
+use crate::engine::Stage;
 use crate::host::ProcessUsage;
 use crate::interrupts;
+use crate::launcher::Tenure;
+use crate::meter::Meter;
+use crate::observer::Bench;
 use crate::workload::{Pacing, Workload};
 use std::time::Duration;
 
@@ -32,14 +35,8 @@ pub struct Rig<'p, 's> {
 }
 
 impl<'p> Scene<'p> {
-    pub fn new(
-        plan: &'p Plan,
-        whole: &Workload,
-        driver: usize,
-        nodes: &'p [Endpoint],
-        pid: Option<u32>,
-        tenure: Tenure,
-    ) -> Scene<'p> {
+    pub fn new(plan: &'p Plan, bench: Bench<'p>, driver: usize) -> Scene<'p> {
+        let Bench { workload: whole, nodes, pid, tenure, .. } = bench;
         let mut workload = whole.clone();
         if whole.driver_cores.len() > 1 {
             workload.prefix = format!("{}.{driver}", whole.prefix);
@@ -48,7 +45,7 @@ impl<'p> Scene<'p> {
         if let Pacing::Closed { window } = &mut workload.pacing {
             *window = whole.share_of((*window).into(), driver) as u32;
         }
-        let pids = pid.into_iter().chain(whole.other_nodes.iter().filter_map(|node| node.pid)).collect();
+        let pids = whole.pids(pid);
         Scene { plan, own: workload.prefix.replace('.', "-"), workload, driver, nodes, tenure, pids }
     }
 
@@ -63,7 +60,8 @@ impl<'p> Scene<'p> {
 
     /// Of all nodes together, if their processes are known.
     pub fn usage(&self) -> Option<ProcessUsage> {
-        ProcessUsage::sum(&self.pids).filter(|_| !self.pids.is_empty())
+        let each: Option<Vec<_>> = self.pids.iter().map(|&pid| ProcessUsage::read(pid).ok()).collect();
+        each?.into_iter().reduce(ProcessUsage::plus)
     }
 }
 
@@ -90,6 +88,10 @@ impl<'p, 's> Rig<'p, 's> {
 
     /// Returns whether further phases can be trusted, which they cannot after a signal or an outage.
     pub fn end_phase(&mut self) -> bool {
+        if self.client.session.meter.recorder.counts.disconnects > 0 {
+            // The outage explains it.
+            self.client.session.leader_change = None;
+        }
         self.stage.end(&mut self.client);
         self.client.tolerate_losses(false);
         (self.client.session.meter, self.client.heeds_signals) = (Meter::unpaced(), true);
@@ -99,7 +101,7 @@ impl<'p, 's> Rig<'p, 's> {
     /// Ends the connections. A wrong answer that a drill has passed over is a fault too.
     pub fn close<T>(mut self, outcome: Result<T, String>) -> Result<T, String> {
         self.end_phase();
-        match (outcome, self.client.session.wrong_answer) {
+        match (outcome, self.client.session.wrong_answer.or(self.client.session.leader_change)) {
             (Err(fault), Some(answer)) => Err(format!("{fault}; {answer}")),
             (Ok(_), Some(answer)) => Err(answer),
             (outcome, None) => outcome,
