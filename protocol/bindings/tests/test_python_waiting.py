@@ -155,7 +155,7 @@ async def handle(job):
         print("ready")
         await asyncio.sleep(1000)
     finally:
-        await asyncio.sleep(CLEANUP)
+        await asyncio.sleep(0.2)
         print("stopped")
 
 async def main():
@@ -173,15 +173,12 @@ ENDINGS = {
 }
 
 
-@pytest.mark.parametrize(
-    ("form", "seconds"), [*((form, 0.2) for form in ENDINGS), ("finally", 6), ("unclosed", 6)]
-)
+@pytest.mark.parametrize("form", ENDINGS)
 def test_ctrl_c_hands_the_job_back_once_its_handler_has_stopped(
-    server: Server, client: Client, form: str, seconds: float
+    server: Server, client: Client, form: str
 ) -> None:
     task = client.tasks.submit("w")
-    code = f"CLEANUP = {seconds}{HANDLER}    {ENDINGS[form]}\nasyncio.run(main())"
-    with started(code, server.address) as process:
+    with started(f"{HANDLER}    {ENDINGS[form]}\nasyncio.run(main())", server.address) as process:
         process.send_signal(signal.SIGINT)
         if form == "twice":
             assert process.stdout.readline() == "waiting\n"
@@ -192,30 +189,6 @@ def test_ctrl_c_hands_the_job_back_once_its_handler_has_stopped(
         assert "attempt" not in errors and "was destroyed" not in errors, errors
     with client.tasks.work("w", lambda job: str(job.attempt)):
         assert (task.result(60), task.status().errors) == (b"1", ())
-
-
-def test_cancelled_handler_that_closes_its_own_client_does_not_wait_for_itself(
-    server: Server, client: Client
-) -> None:
-    code = """
-import asyncio
-from ringbolt import aio
-
-async def main():
-    async def handle(job):
-        async with client:
-            print("ready")
-            await asyncio.sleep(1000)
-
-    client = await aio.connect(sys.argv[1])
-    await (await client.tasks.work("w", handle)).wait()
-asyncio.run(main())
-"""
-    client.tasks.submit("w")
-    with started(code, server.address) as process:
-        process.send_signal(signal.SIGINT)
-        errors = process.communicate(timeout=60)[1]
-        assert process.returncode == -signal.SIGINT, errors
 
 
 BUSY = """

@@ -11,6 +11,9 @@ from typing import Any, SupportsFloat, cast
 
 from .errors import _CENTURY, CodecError, InvalidError
 
+# How long an interrupted program keeps its connection, so that cancelled handlers can hand their jobs back.
+HANDLER_STOP_SECONDS = 5.0
+
 _YEAR = _CENTURY / 100
 _NUMPY_KINDS: dict[str, type] = {"b": bool, "i": int, "u": int, "f": float}
 

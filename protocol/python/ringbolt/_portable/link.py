@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import Any, TypeVar
 
 from .._fields import check_timeout
+from .._values import HANDLER_STOP_SECONDS
 from ..errors import (
     ClosedError,
     ConnectError,
@@ -198,9 +199,12 @@ class Link:
             self.abort()
 
     async def _finish_duties(self) -> None:
-        if not self.is_closed:
-            for duty in list(self.last_duties):
-                await duty()
+        if self.is_closed or not self.last_duties:
+            return
+        with suppress(TimeoutError):
+            async with asyncio.timeout(HANDLER_STOP_SECONDS):
+                for duty in list(self.last_duties):
+                    await duty()
 
     def _dial_if_needed(self) -> Future[Session]:
         """Any thread may call this."""

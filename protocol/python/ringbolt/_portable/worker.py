@@ -32,8 +32,6 @@ from .session import Receiver, Session
 
 CONCURRENCY_MAX = 4096
 NAME_BYTES_MAX = 128
-# How long an interrupted program keeps its connection after the last handler has stopped.
-HAND_BACK_SECONDS = 5
 
 
 class Worker:
@@ -54,8 +52,6 @@ class Worker:
         self._all: set[Delivery] = set()
         self._waiting: list[Delivery] = []
         self._running: set[Delivery] = set()
-        # The running deliveries that next() has returned.
-        self._taken: set[Delivery] = set()
         # The deliveries that are running or sending their outcome by id, and the running ones by key.
         self._ids: dict[str, Delivery] = {}
         self._keys: dict[str | None, Delivery] = {}
@@ -94,11 +90,9 @@ class Worker:
     def _take(self) -> Job | None:
         """Any thread may call this."""
         try:
-            delivery, job = self._ready.popleft()
+            return self._ready.popleft()[1]
         except IndexError:
             return None
-        self._taken.add(delivery)
-        return job
 
     async def _next(self) -> Job | None:
         while (job := self._take()) is None:
@@ -125,7 +119,6 @@ class Worker:
 
     async def finish(self, delivery: Delivery, outcome: Outcome) -> None:
         self._running.discard(delivery)
-        self._taken.discard(delivery)
         self._release_key(delivery)
         self._schedule()
         is_over = True
@@ -164,15 +157,9 @@ class Worker:
         self._schedule()
 
     async def _await_end(self) -> None:
-        """Handlers take as long as they need to stop, but the server does not get that time."""
-        while self.link.session and self._taken:
+        while self.link.session and (self._all or not self._is_drained):
             self._changed.clear()
             await self._changed.wait()
-        with suppress(TimeoutError):
-            async with asyncio.timeout(HAND_BACK_SECONDS):
-                while self.link.session and (self._all or not self._is_drained):
-                    self._changed.clear()
-                    await self._changed.wait()
 
     def _stand_in(self, session: Session) -> None:
         """Also extends the jobs that arrive meanwhile, which would otherwise run here and elsewhere."""

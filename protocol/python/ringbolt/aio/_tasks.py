@@ -1,6 +1,7 @@
 """Submits, lists, limits and schedules tasks, and starts workers."""
 
 import secrets
+import time
 from datetime import datetime
 from functools import partial
 from typing import Any, Literal, Unpack
@@ -8,7 +9,7 @@ from weakref import WeakSet
 
 from .. import _native
 from .._requests import Deletion, Filter, Limits, Recurrence, Submission
-from .._values import decode, duration, encode, flag
+from .._values import HANDLER_STOP_SECONDS, decode, duration, encode, flag
 from ..errors import InvalidError, TimedOutError
 from ..types import (
     Deleted,
@@ -254,5 +255,6 @@ class Tasks:
         workers = [] if self._runner.has_thread else list(self._workers)
         for worker in workers:
             worker._cancel_handlers()
+        deadline = time.monotonic() + HANDLER_STOP_SECONDS
         for worker in workers:
-            await worker._join_while_connected()
+            await worker._join_while_connected(deadline)

@@ -4,7 +4,6 @@ import math
 import sys
 import time
 from contextlib import suppress
-from contextvars import ContextVar
 from functools import partial
 from typing import Self
 
@@ -22,9 +21,6 @@ CHECK_SECONDS = 0.1
 GRACE_SECONDS = 1
 # With this timeout, a worker that stops hands back only the jobs that have not started.
 DAY_SECONDS = 86_400
-
-# The worker whose handler runs in this context.
-_handling: ContextVar["Worker"] = ContextVar("ringbolt_worker")
 
 
 class Worker:
@@ -74,13 +70,11 @@ class Worker:
             await self.close()
             return
         self._worker.stop()
-        await self._join_while_connected()
+        await self._join_while_connected(math.inf)
 
-    async def _join_while_connected(self) -> None:
+    async def _join_while_connected(self, deadline: float) -> None:
         """Without a connection, the server gives the running jobs to other workers."""
         client = self._runner.connection.client
-        # A handler that closes its own client would wait for itself.
-        deadline = time.monotonic() + GRACE_SECONDS if _handling.get(None) is self else math.inf
         while not self._activity.is_done and client.is_connected() and time.monotonic() < deadline:
             await self._activity.join(CHECK_SECONDS)
 
@@ -132,7 +126,6 @@ class Worker:
 
     async def _handle(self, backend: _native.Job) -> None:
         self._unstarted.discard(backend)
-        _handling.set(self)
         self._runner.note_progress()
         job = Job(self._runner, backend)
         timeout = None

@@ -5,7 +5,6 @@ import math
 import sys
 import time
 from contextlib import suppress
-from contextvars import ContextVar
 from functools import partial
 from typing import Self
 
@@ -23,9 +22,6 @@ CHECK_SECONDS = 0.1
 GRACE_SECONDS = 1
 # With this timeout, a worker that stops hands back only the jobs that have not started.
 DAY_SECONDS = 86_400
-
-# The worker whose handler runs in this context.
-_handling: ContextVar["Worker"] = ContextVar("ringbolt_worker")
 
 
 class Worker:
@@ -75,13 +71,11 @@ class Worker:
             self.close()
             return
         self._worker.stop()
-        self._join_while_connected()
+        self._join_while_connected(math.inf)
 
-    def _join_while_connected(self) -> None:
+    def _join_while_connected(self, deadline: float) -> None:
         """Without a connection, the server gives the running jobs to other workers."""
         client = self._runner.connection.client
-        # A handler that closes its own client would wait for itself.
-        deadline = time.monotonic() + GRACE_SECONDS if _handling.get(None) is self else math.inf
         while not self._activity.is_done and client.is_connected() and time.monotonic() < deadline:
             self._activity.join(CHECK_SECONDS)
 
@@ -133,7 +127,6 @@ class Worker:
 
     def _handle(self, backend: _native.Job) -> None:
         self._unstarted.discard(backend)
-        _handling.set(self)
         self._runner.note_progress()
         job = Job(self._runner, backend)
         timeout = None
