@@ -3,7 +3,7 @@
 use crate::failure::{Result, Status};
 use crate::input::duration;
 use crate::output::Output;
-use crate::task_selection::{Selectors, check_capability, counted, print_changes_with, print_plan};
+use crate::task_selection::{Selectors, counted, print_changes_with, print_plan};
 use clap::Args;
 use ringbolt_client::Error;
 use ringbolt_client::tasks::{Changes, Deletion, Filter, Tasks};
@@ -66,15 +66,7 @@ impl Flags {
 }
 
 impl Delete {
-    /// An unknown id or tenant may have been deleted before, but a capability keeps its queue. That is
-    /// checked last, so that a missing queue holds up no deletion or erasure.
     pub async fn run(self, tasks: &Tasks, out: Output) -> Result {
-        let capability = self.selectors.capability.clone();
-        self.delete(tasks, out).await?;
-        check_capability(capability.as_deref(), tasks).await
-    }
-
-    async fn delete(self, tasks: &Tasks, out: Output) -> Result {
         if self.ids.is_empty() {
             let filter = self.selectors.required_filter()?;
             // In `task delete $ID --capability NAME`, the shell drops an empty variable.
@@ -122,11 +114,6 @@ fn report(
 
 impl DeleteTenant {
     pub async fn run(self, tasks: &Tasks, out: Output) -> Result {
-        self.delete(tasks, out).await?;
-        check_capability(self.capability.as_deref(), tasks).await
-    }
-
-    async fn delete(&self, tasks: &Tasks, out: Output) -> Result {
         let capability = self.capability.as_deref();
         if !self.flags.dry_run {
             let options = self.flags.options();

@@ -3,10 +3,8 @@
 use crate::failure::{Failure, Result, Status};
 use crate::input::past_time;
 use crate::output::{Output, task_json};
-use crate::task_settings::unknown;
 use clap::Args;
-use ringbolt_client::Error;
-use ringbolt_client::tasks::{self, Blocked, Changes, Count, Filter, Limits, State, Tasks, Waiting};
+use ringbolt_client::tasks::{self, Blocked, Changes, Count, Filter, State, Tasks, Waiting};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::time::{Duration, SystemTime};
@@ -155,26 +153,21 @@ impl Targets {
 
 /// Tells a typing error from a repeat, whose tasks still exist in another state.
 async fn check_names(filter: &Filter, tasks: &Tasks) -> Result {
-    check_capability(filter.capability.as_deref(), tasks).await?;
     let mut named = Filter::new();
     (named.capability, named.tenant) = (filter.capability.clone(), filter.tenant.clone());
     (named.parent, named.id_prefix) = (filter.parent.clone(), filter.id_prefix.clone());
-    let flags = [("tenant", &named.tenant), ("parent", &named.parent), ("id-prefix", &named.id_prefix)];
+    let flags = [
+        ("capability", &named.capability),
+        ("tenant", &named.tenant),
+        ("parent", &named.parent),
+        ("id-prefix", &named.id_prefix),
+    ];
     let flags = flags.iter().filter_map(|(flag, value)| Some(format!("--{flag} {}", value.as_ref()?)));
     let flags = Vec::from_iter(flags).join(" ");
     if flags.is_empty() || !tasks.list_with(1, &named).await?.is_empty() {
         return Ok(());
     }
     Err(Status::NotFound.because(format!("no task in any state matches {flags}; check the names")))
-}
-
-/// Fails if the capability has no queue. A user who may not read its settings cannot find that out.
-pub async fn check_capability(capability: Option<&str>, tasks: &Tasks) -> Result {
-    let Some(capability) = capability else { return Ok(()) };
-    match Box::pin(tasks.configure(capability, &Limits::new())).await {
-        Err(Error::Api { code: 404, .. }) => Err(Status::NotFound.because(unknown(capability))),
-        _ => Ok(()),
-    }
 }
 
 pub fn print_table(found: &[tasks::Status], out: Output) -> Result {

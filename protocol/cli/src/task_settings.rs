@@ -264,7 +264,7 @@ impl Create {
     }
 }
 
-pub fn unknown(capability: &str) -> String {
+fn unknown(capability: &str) -> String {
     format!("no worker or task has used the capability {capability}; check the name")
 }
 

@@ -217,14 +217,11 @@ fn misspelt_selection_fails_but_a_repeated_one_succeeds() {
                 prints 5 \"no task*--$flag typo\" ringbolt task $verb --$flag typo --capability work
             done
         done
-        for words in 'delete a' 'delete a b' 'delete --all' 'delete --all --dry-run' 'delete-tenant t'; do
-            prints 5 'capability wrok' ringbolt task $words --capability wrok
-        done
+        prints 0 'Retried 0' ringbolt task retry --capability work
         prints 0 'Retried 0' ringbolt task retry --tenant t --error quota
         for count in 1 0; do prints 0 \"Canceled $count\" ringbolt task cancel --tenant t; done
         for count in 1 0; do prints 0 \"Deleted $count\" ringbolt task delete a --capability work; done
-        prints 0 'Deleted 0' ringbolt task delete-tenant t --capability work
-        prints 0 'Retried 0' ringbolt task retry --capability work",
+        prints 0 'Deleted 0' ringbolt task delete-tenant t --capability work",
     );
 }
 

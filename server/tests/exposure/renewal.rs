@@ -40,17 +40,17 @@ fn new_files_are_noticed_and_wrong_ones_change_nothing() {
 #[test]
 fn a_renewal_may_drop_a_name_but_not_be_for_another_host() {
     let root = Authority::new();
-    root.issue_for_names("localhost", &["old", "localhost"]);
+    root.issue_for_names("localhost", &["old", "localhost", "spare"]);
     let flags = format!("{} --tls-watch 20ms --log info --log-file {}", root.flags(), root.path("log"));
     let server = Server::start(&flags.split(' ').collect::<Vec<_>>());
     let serves = |host| is_served(&mut root.secure(from(1, &server.nats), "ann", host));
-    root.issue("localhost", "other");
+    root.issue_for_names("localhost", &["other", "localhost"]);
     await_some("a refusal", || root.read("log").find("is not valid for old"));
     server.signal("HUP");
     await_some("a refused reload", || root.read("log").find("Failed to reload server configuration"));
     assert!(serves("localhost"));
-    root.issue("localhost", "localhost");
-    await_some("the new certificate", || (!serves("old")).then_some(()));
+    root.issue_for_names("localhost", &["old", "localhost"]);
+    await_some("the new certificate", || (!serves("spare")).then_some(()));
     assert!(serves("localhost"));
 }
 

@@ -7,7 +7,7 @@ use ringbolt_shard::cluster::ClusterStatus;
 use serde_json::Value;
 use std::sync::mpsc::{self, Receiver, Sender, TryRecvError};
 use std::time::{Duration, Instant};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// The time allowed for a whole request, counted from the previous response, and again for reading the
 /// response.
@@ -35,11 +35,14 @@ pub(super) async fn query_shard<T>(
 /// Waits until the shards have received what they have published to each other so far. After the first round
 /// of queries they have sent it all.
 pub(super) async fn await_mesh(state: &AdminState) {
-    let (deadline, shards) = (Instant::now() + MESH_TIME_MAX, 0..state.counters.len() as ShardId);
-    for shard in shards.clone().chain(shards) {
-        let ask = || query_shard(state, shard, |answer| ShardQuery::IsMeshIdle { answer });
-        while Instant::now() < deadline && ask().await == Some(false) {}
-    }
+    let shards = 0..state.counters.len() as ShardId;
+    let rounds = async {
+        for shard in shards.clone().chain(shards) {
+            let ask = || query_shard(state, shard, |answer| ShardQuery::IsMeshIdle { answer });
+            while ask().await == Some(false) {}
+        }
+    };
+    let _is_busy_or_stalled = timeout(MESH_TIME_MAX, rounds).await;
 }
 
 pub(super) async fn await_reply<T>(answers: &Receiver<T>) -> Option<T> {

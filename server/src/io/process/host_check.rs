@@ -201,7 +201,7 @@ pub fn obstacles(facts: &HostFacts, config: &Config) -> Vec<String> {
     if facts.open_files_max < descriptors {
         found.push(format!(
             "only {} files may be open, and {descriptors} are needed: raise the hard limit with \
-             `ulimit -Hn 65536` as root or LimitNOFILE= in the service file",
+             `ulimit -Hn 65536` as root or LimitNOFILE= in the service file, or lower --shards",
             facts.open_files_max
         ));
     }

@@ -43,10 +43,16 @@ impl Identity {
     /// Fails if `next` is for another host, or lacks one of the `announced` hosts that this one has.
     pub fn check_successor(&self, next: &Identity, announced: &[String]) -> Result<(), ConfigError> {
         let Some((own, new)) = self.first().zip(next.first()) else { return Ok(()) };
-        let names = hosts(own);
+        let mut names = hosts(own);
+        // Certificates of any host may name loopback.
+        if !names.iter().all(|name| is_loopback(name)) {
+            names.retain(|name| !is_loopback(name));
+        }
         let is_related = |other: &CertificateDer<'_>| {
             names.iter().any(|name| is_for_host(other, name))
-                || hosts(other).iter().any(|name| names.contains(name) || is_for_host(own, name))
+                || hosts(other)
+                    .iter()
+                    .any(|name| names.contains(name) || !is_loopback(name) && is_for_host(own, name))
         };
         let is_lost = |host: &&String| is_for_host(own, host) && !is_for_host(new, host);
         // A self-signed certificate often stands in until the real one is issued.
@@ -64,7 +70,8 @@ impl Identity {
         let names = self.first().map(host_names).unwrap_or_default();
         let is_of_node = |name: &String| !name.starts_with('*') && !name.eq_ignore_ascii_case("localhost");
         self.check_successor(next, names.into_iter().find(is_of_node).as_slice())?;
-        if (self.is_trusted, next.is_trusted) == (Some(true), Some(false)) {
+        // The removal of a compromised CA must take effect, even if it has signed this node.
+        if self.first() != next.first() && (self.is_trusted, next.is_trusted) == (Some(true), Some(false)) {
             return Err(next.refusal(
                 "is not signed by a CA in the CA file of the routes: append its intermediates, or add its CA \
                  to that file on all nodes",
@@ -98,6 +105,10 @@ fn hosts(certificate: &CertificateDer<'_>) -> Vec<String> {
         hosts.extend(names.value.general_names.iter().filter_map(address).map(|it| it.to_string()));
     }
     hosts
+}
+
+fn is_loopback(host: &str) -> bool {
+    host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
 fn address(name: &GeneralName<'_>) -> Option<IpAddr> {
