@@ -205,7 +205,7 @@ fn a_renewal_keeps_the_names_that_peers_and_clients_expect() {
 
 #[test]
 fn a_ca_can_be_removed_before_the_node_has_another_certificate() {
-    let hosts = Hosts::new(220);
+    let hosts = Hosts::new(150);
     let _node = hosts.start(1, &[1], "--tls-watch 20ms");
     hosts.authority.write("ca", &Authority::new().read("ca"));
     hosts.await_log(1, "Reloaded: TLS files");
