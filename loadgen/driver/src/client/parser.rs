@@ -80,13 +80,14 @@ impl Parser {
         session: &mut Session,
         load: &mut (impl Load + ?Sized),
     ) -> Result<Option<usize>, String> {
+        // The result is large, and is read where the parser has written it.
         let parsed = session.dialect.parse(input);
-        let Some((incoming, length)) =
-            parsed.map_err(|error| format!("invalid data from the server: {error}"))?
-        else {
-            return Ok(None);
+        let (incoming, length) = match &parsed {
+            Ok(Some((incoming, length))) => (incoming, *length),
+            Ok(None) => return Ok(None),
+            Err(error) => return Err(format!("invalid data from the server: {error}")),
         };
-        match &incoming {
+        match incoming {
             Incoming::Message(message) => pass_on(message, session, load)?,
             Incoming::Unacknowledged(id, message) => {
                 mqtt::acknowledge(*id, session.out());

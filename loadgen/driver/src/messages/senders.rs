@@ -177,7 +177,7 @@ impl<'s> Senders<'s> {
         session.open();
     }
 
-    #[inline]
+    #[inline(always)]
     fn publish(&mut self, place: usize, intended: u64, session: &mut Session) {
         let (Scene { workload, published, inboxes, pattern, .. }, sender) =
             (self.scene, &mut self.all[place]);
@@ -224,7 +224,7 @@ impl<'s> Senders<'s> {
         self.count_sent(place, subject, now, count, session);
     }
 
-    #[inline]
+    #[inline(always)]
     fn count_sent(&mut self, place: usize, subject: u32, intended: u64, count: u64, session: &mut Session) {
         // A churner's subject may lie beyond those of the run.
         let deliveries = count * u64::from(self.scene.receivers.get(subject as usize).copied().unwrap_or(1));
