@@ -156,11 +156,16 @@ impl TlsAcceptors {
     fn reload_if_changed(&self) {
         let _alone = self.0.reloading.lock().unwrap_or_else(PoisonError::into_inner);
         let all = || self.0.listeners.iter().map(|(&listener, acceptor)| (listener, acceptor.tls_config()));
-        if all().all(|(_, tls_config)| tls_config.stamps == stamps(&tls_config.settings)) {
+        let is_current = |tls_config: &TlsConfig| tls_config.stamps == stamps(&tls_config.settings);
+        if all().all(|(_, tls_config)| is_current(&tls_config)) {
             return;
         }
         let settings = all().map(|(listener, tls_config)| (listener, tls_config.settings.clone())).collect();
         let loaded = LoadedTls::load(&settings).map_err(|(_, error)| error);
+        // Listeners may have read different versions of a changing file, so leave it to the next look.
+        if loaded.as_ref().is_ok_and(|loaded| !loaded.0.values().all(is_current)) {
+            return;
+        }
         match loaded.and_then(|loaded| self.check_successors(&loaded).map(|()| loaded)) {
             Ok(loaded) => {
                 self.activate(loaded);
