@@ -1,5 +1,5 @@
 // Measures whole tasks through the package, beside BullMQ on Redis and graphile-worker on PostgreSQL.
-// docs/benchmarks/results.md has the method.
+// benches/README.md has the method.
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
