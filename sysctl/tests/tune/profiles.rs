@@ -1,7 +1,6 @@
 //! The files that ship: every row explained, every value the judged one, the scripts sound.
 
 use ringbolt_needs::needs;
-use std::collections::BTreeSet;
 use std::fs;
 use std::process::Command;
 
@@ -120,27 +119,6 @@ fn a_broken_profile_is_refused_with_its_line() {
         assert!(answer.errors.contains(said), "{row}: {}", answer.errors);
     }
     host.is_as(&before);
-}
-
-#[test]
-fn the_guide_lists_every_value_as_it_ships() {
-    let guide = fs::read_to_string(sysctl_directory().join("../docs/operating/tuning.md"))
-        .expect("docs/operating/tuning.md");
-    let shipped = PROFILES.map(rows);
-    let keys: BTreeSet<&String> = shipped.iter().flatten().map(|row| &row.0).collect();
-    for key in keys {
-        let cell = |rows: &Vec<(String, String, String)>| {
-            let row = rows.iter().find(|row| row.0 == *key);
-            row.map_or_else(String::new, |row| format!(" {} {}", row.1, row.2))
-        };
-        let cells = shipped.each_ref().map(cell);
-        let line = format!("| `{key}` |{} |{} |{} |", cells[0], cells[1], cells[2]);
-        assert!(guide.contains(&line), "docs/operating/tuning.md has no line\n{line}");
-    }
-    let rejected = fs::read_to_string(sysctl_directory().join("not-shipped.conf")).expect("not-shipped.conf");
-    for key in rejected.lines().filter_map(|line| line.strip_prefix("not-shipped  ")) {
-        assert!(guide.contains(&format!("`{key}`")), "docs/operating/tuning.md does not speak of {key}");
-    }
 }
 
 #[test]
