@@ -1,4 +1,8 @@
 //! The highest open-loop rate whose response P99 stays under the objective.
+//!
+//! The search doubles the rate until a run fails, bisects to within 5 %, and confirms the best rate twice.
+//! The generator has set the limit if it was saturated, could not send the rate, or caused more of the p99
+//! than the server did.
 
 use crate::engine;
 use crate::histogram::quantile;

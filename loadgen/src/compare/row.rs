@@ -2,6 +2,10 @@
 //!
 //! A row has one interval and one [`Outcome`]. The sentence, the table and the gate only put them into words,
 //! so they cannot disagree.
+//!
+//! With six or more alternating pairs, a steady drift is subtracted. In any other order, the interval allows
+//! for a drift of 5 %. For a single run, it also assumes that the median varies by 10 % or more. A change is
+//! the generator's if its send delay or pauses explain at least half of it, or have changed the mean tenfold.
 
 use super::metric::{FINDING_PERCENT_MIN, Finding, MEAN, MEDIAN, Metric, RATE};
 use super::side::{Round, Side, alternate};
@@ -64,7 +68,8 @@ pub enum Outcome {
     Better,
     Worse,
     NotSeen,
-    /// The interval includes no change, and is too wide to say more.
+    /// The interval includes no change, and is too wide to say more: it reaches from half of the estimate to
+    /// twice the estimate.
     Inconclusive,
     /// The generator has caused the change.
     Generator,

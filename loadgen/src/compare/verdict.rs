@@ -2,6 +2,11 @@
 //!
 //! The median leads, because each further metric would be a further chance of a false finding. Another metric
 //! takes its place only with a clear change. Every other finding of the table follows, so none is hidden.
+//!
+//! The verdict names the first of these that applies: worse reliability, a worse measure, a better one, a
+//! change that the generator has caused, or a bound on the median's change. Reliability is worse with over
+//! twice as many faulty messages, or with mostly failed runs against none. A clear change has 99.8 %
+//! confidence and is above 5 %.
 
 use super::metric::{CPU, Finding, MEDIAN, RATE};
 use super::row::{Outcome, Row, Typical};
