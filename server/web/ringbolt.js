@@ -1,4 +1,26 @@
 // The client of ringbolt for browsers: the native protocol over WebSocket. See docs/guides/typescript.md.
+//
+// Reconnecting:
+// - The client cycles through `servers` until you close it, with random delays whose bound is reset by a
+//   connection that lasts `reconnectDelayMax`. It gives up only after a `ProtocolError` on an established
+//   connection. Expiring credentials are renewed by reconnecting.
+// - Subscriptions are restored before the client reports `connected` or sends buffered messages. One that the
+//   server now refuses ends with an `error` status. Messages published by others in the meantime are missed.
+// - Nothing is sent twice. Messages passed to the old WebSocket after the last successful `flush` may be
+//   lost, and a later `flush` does not cover them. Pending requests and flushes fail with `Disconnected`,
+//   although the request may have been processed.
+// - Messages and requests made while `reconnecting` are buffered and sent in order, except requests that have
+//   timed out and messages too large for the new server (`PayloadTooLarge`).
+//
+// Limits:
+// - A page cannot pause a WebSocket. Handlers are called as messages arrive and are not awaited, so they must
+//   keep up.
+// - Pings queue behind published messages. Raise `pingInterval` if a slow link or backpressure could delay
+//   them by two intervals.
+// - Browsers throttle timers in hidden tabs, which delays timeouts and reconnects.
+// - The client does not support numbered subjects, batches, timestamps or choosing a slow-consumer policy. It
+//   does not decompress LZ4 or Zstd payloads.
+// - Replies use one subscription per connection, under `_INBOX.`.
 
 /**
  * @typedef {string | ArrayBuffer | ArrayBufferView} Payload A string is sent as UTF-8.
@@ -196,18 +218,23 @@ function decodeDeliver(flags, body) {
 }
 
 /**
- * Connects to the first server that answers; fails if none does. Then it reconnects until it is closed.
+ * Connects to the first server that answers, and fails with `ConnectFailed` if none does in one attempt. Then
+ * it reconnects until it is closed.
  * @param {object} options Times are in milliseconds.
  * @param {string | string[]} options.servers `ws://` or `wss://` addresses, tried in this order.
  * @param {string} [options.name] Of this client, for people.
  * @param {Credentials | ((challenge: Uint8Array) => Promise<Credentials>)} [options.credentials] A function
- *   is called for each connection, with what a signature is to be of.
- * @param {(status: Status) => void} [options.onStatus] Without it, errors go to the console.
+ *   is called for each connection, with what a signature is to be of. Credentials are `{user, password}`,
+ *   `{token}` or `{jwt}`, and from a function also `{nkey, signature}` or `{jwt, signature}`.
+ * @param {(status: Status) => void} [options.onStatus] Without it, errors go to the console. It gets
+ *   `connected` before this returns, and `error` for a refused publish or subscription and for an exception
+ *   in a handler (`HandlerFailed`). Other subscriptions are unaffected.
  * @param {number} [options.timeout=5000] For one attempt to connect, a request, a flush, and closing.
  * @param {number} [options.pingInterval=10000] Two to three of these in silence mean that a server is dead.
  * @param {number} [options.reconnectDelay=250] Longest first wait; it doubles with each round of `servers`.
  * @param {number} [options.reconnectDelayMax=10000] Where the doubling ends.
- * @param {number} [options.bufferBytesMax=8388608] Bytes that may wait to be sent.
+ * @param {number} [options.bufferBytesMax=8388608] Bytes that may wait to be sent, here and in the
+ *   WebSocket together.
  * @returns {Promise<Client>}
  */
 export async function connect(options) {
@@ -263,7 +290,8 @@ class Client {
    * @param {string} pattern `*` stands for one token, a last `>` for one or more.
    * @param {(message: Message) => void | Promise<void>} handler What it throws becomes a status "error".
    * @param {{queue?: string}} [options] The members of a queue group share its messages.
-   * @returns {{ready: Promise<void>, unsubscribe: () => void}} `ready` resolves once it is in force.
+   * @returns {{ready: Promise<void>, unsubscribe: () => void}} `ready` resolves once it is in force, and
+   *   rejects if the server refuses it.
    */
   subscribe(pattern, handler, options = {}) {
     const { queue = "" } = checkOptions(options, ["queue"]);
@@ -311,7 +339,7 @@ class Client {
     return this.#ask("the flush", (id) => this.#enqueue({ bytes: encodeControl(PING, [], id) }), timeout);
   }
 
-  /** Sends what waits, if connected, and ends the client. Resolves when the connection has ended. */
+  /** Sends what waits, or drops it if not connected. Resolves when the connection has ended. */
   async close() {
     if (this.#state === "connected") {
       this.#control(CLOSE, [CLOSE_NORMAL]);

@@ -8,6 +8,9 @@
 // - A timeout is in milliseconds, or RINGBOLT_FOREVER. Other waits end after the option request_timeout.
 // - I/O happens only inside calls. A program that is not waiting in one must call ringbolt_drive(),
 //   unless it holds a job of that client.
+// - After 100 ms or more without a call, a write or a short receive waits for an attempt to reconnect, at
+//   most for that gap or connection_timeout. It does not in a program that drives the client from its own
+//   event loop.
 // - Threads may share all handles, but must not change options or free a handle that another thread uses.
 //   A child process must not use or free the handles that it inherits.
 

@@ -181,7 +181,8 @@ impl Store {
         self.insert(key, value.as_ref(), None).await
     }
 
-    /// Like `put_with_ttl`, if the key is absent or deleted. The bucket may have any history.
+    /// Like `put_with_ttl`, if the key is absent or deleted. The bucket may have any history. With one above
+    /// 1, the TTL must be at least the marker TTL.
     pub async fn create_key_with_ttl(
         &self,
         key: &str,

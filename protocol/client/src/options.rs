@@ -162,7 +162,12 @@ impl ConnectOptions {
         Self { request_timeout, ..self }
     }
 
-    /// The client reconnects after two unanswered pings. The default interval is 10 s.
+    /// The client reconnects after two unanswered pings. The default interval is 10 s. While the server has
+    /// paused the client, it waits two of the server's ping intervals longer.
+    ///
+    /// A client without subscriptions also pings when a request times out or its process has not run for
+    /// about 20 s. It then reconnects if nothing arrives for 2.5 s, plus a second for each 16 KiB that it has
+    /// sent and the server has not confirmed.
     pub fn ping_interval(self, ping_interval: Duration) -> Self {
         Self { ping_interval, ..self }
     }

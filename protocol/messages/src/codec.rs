@@ -79,6 +79,18 @@ impl Codec {
     }
 
     /// Signs every payload with an Ed25519 key, given as an NKey seed (`SU…`).
+    ///
+    /// ```
+    /// use ringbolt_messages::{Codec, Error};
+    ///
+    /// fn check(seed: &str, public_key: &str) -> Result<(), Error> {
+    ///     let (planner, worker) = (Codec::new().sign_with(seed)?, Codec::new().trust(public_key)?);
+    ///     let payload = planner.seal("tasks", b"resize")?;
+    ///     assert_eq!(worker.open("tasks", &payload)?.signer.as_deref(), Some(public_key));
+    ///     assert_eq!(worker.open("other", &payload), Err(Error::Signature));
+    ///     Ok(())
+    /// }
+    /// ```
     pub fn sign_with(self, seed: &str) -> Result<Self, Error> {
         let key = parse_key(seed, KeyPair::from_seed).ok_or(Error::Key("expected an NKey seed (SU…)"))?;
         Ok(Self { signer: Some(key), ..self })

@@ -23,7 +23,14 @@ pub enum Compression {
 }
 
 impl Compression {
-    /// The method that suits the size of `data` and the entropy of a sample of at most 2 KiB.
+    /// The method that suits the size of `data` and the entropy of a sample of at most 2 KiB. The first
+    /// matching row applies:
+    ///
+    /// | data | method |
+    /// |---|---|
+    /// | under 512 bytes, or over 7.2 bits of entropy per byte | none |
+    /// | from 64 KiB, or over 5.5 bits per byte (such as base64) | Zstd, level 1 |
+    /// | anything else | LZ4 |
     pub fn choose(data: &[u8]) -> Self {
         if data.len() < COMPRESSED_BYTES_MIN {
             return Self::None;

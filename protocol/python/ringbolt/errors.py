@@ -128,7 +128,8 @@ class RejectTask(Error):
     """A handler raises this to fail its task without further attempts.
 
     A retry of the task repeats a failed child only if it is among `children`, or if its error is the
-    explicit cause, as in `raise RejectTask("not paid") from error`.
+    explicit cause, as in `raise RejectTask("not paid") from error`. The members of an exception group count
+    too, but `__context__` does not.
     """
 
     def __init__(self, *args: object, children: Iterable[_Child | str] = ()) -> None:

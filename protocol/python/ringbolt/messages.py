@@ -1,4 +1,9 @@
-"""Typed messages, and the codec that compresses, checks and signs payloads. Both clients use them."""
+"""Typed messages, and the codec that compresses, checks and signs payloads. Both clients use them.
+
+codec = Codec()
+client.publish("images", codec.encode("images", Task(id="7", kind="resize", input=image)))
+task = codec.decode(message.subject, message.data)
+"""
 
 import json
 import re

@@ -22,6 +22,10 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 /// A [retry](super::Task::retry) of the task repeats a failed child only if the task's last failure has named
 /// it. A failure names the child whose error it was made from, directly or as a source of another error, and
 /// those of [`caused_by`](Self::caused_by).
+///
+/// An error has no id, so the job compares texts: the reason, or one of its sources, must equal a child's
+/// error that the handler has received. Of children with equal errors, the latest counts, and none does if
+/// the process has since received that error from a task that is no child.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failure {
     reason: String,

@@ -16,6 +16,32 @@
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! With `worker.run_json(total)`, this handler fans out and then waits for approval:
+//!
+//! ```
+//! use ringbolt_client::Result;
+//! use ringbolt_client::tasks::{Failure, Job, Status, TaskOptions, Wake, Woken};
+//!
+//! async fn total(job: Job, numbers: Vec<u64>) -> Result<u64, Failure> {
+//!     match job.woken() {
+//!         None if numbers.len() == 1 => Ok(numbers[0] * numbers[0]),
+//!         None => {
+//!             for number in numbers {
+//!                 job.spawn_json("total", [number], &TaskOptions::new()).await?;
+//!             }
+//!             job.suspend("", &Wake::new().children())
+//!         }
+//!         Some(Woken::Children) => {
+//!             let children = job.children().await?;
+//!             let sum = children.iter().map(Status::result_json::<u64>).sum::<Result<u64>>()?;
+//!             job.write(format!("The sum is {sum}.")).await?;
+//!             job.suspend_json(sum, &Wake::new().signal("approval").note("Publish it?"))
+//!         }
+//!         Some(_) => Ok(job.state_json()?.unwrap_or_default()),
+//!     }
+//! }
+//! ```
 
 mod bulk;
 mod canonical;

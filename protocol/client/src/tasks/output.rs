@@ -179,7 +179,8 @@ impl Output {
         event
     }
 
-    /// The position after the chunks that have been returned.
+    /// The position after the chunks that have been returned. Within a UTF-8 character, a cursor ends with
+    /// `~` and up to three bytes in hexadecimal, which the client removes before it asks the server.
     pub fn cursor(&self) -> String {
         let reader = lock(&self.reader);
         if reader.events.is_empty() {

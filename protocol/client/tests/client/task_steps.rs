@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
 
-/// The guide quotes this handler.
+/// The documentation of the module `tasks` shows this handler.
 async fn total(job: Job, numbers: Vec<u64>) -> Result<u64, Failure> {
     match job.woken() {
         None if numbers.len() == 1 => Ok(numbers[0] * numbers[0]),

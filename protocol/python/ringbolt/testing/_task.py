@@ -36,6 +36,9 @@ class FakeTask:
 
     It takes the options of Tasks.submit(), the `attempts` of its queue, and the server's `bytes_max` for a
     message. `output` has the chunks that remain valid, `runs` all attempts, and `children` all spawned tasks.
+
+    It has no queue, so delays, deadlines, timeouts, keys and limits have no effect. The handler must suspend
+    for an unfinished child, and cannot wait for its result.
     """
 
     def __init__(

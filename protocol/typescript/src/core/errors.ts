@@ -1,5 +1,20 @@
 // The errors of the package.
 
+/**
+ * - `invalid`: an argument is wrong, or an option unknown.
+ * - `unsupported`: the server is not ringbolt, has no streams, is too old or answers with status 501, or a
+ *   payload is a binary typed message.
+ * - `timeout`, `disconnected`, `uncertain`: there was no reply, but the request may have taken effect.
+ * - `no_responders`: no subscriber, agent or group has the subject.
+ * - `refused`, `not_found`, `api`: the server refused a subscription or a request. For a request, see
+ *   `status` and `apiCode`.
+ * - `agent_failed`, `agent_lost`: the agent answered with an error, or went away before it answered.
+ * - `failed`, `canceled`: the task has no result.
+ * - `buffer_full`: `publish` would have more than 8 MiB waiting for a reconnect, or `job.write` more than
+ *   16 MiB.
+ * - `slow_consumer`: a loop over dead letters or replies fell 16,384 messages or 64 MiB behind.
+ * - `closed`: the connection has closed for good, or has moved to a server that is too old.
+ */
 export type ErrorCode =
   | "invalid"
   | "unsupported"
@@ -43,6 +58,10 @@ function share(type: { prototype: object }, name: string): void {
   });
 }
 
+/**
+ * An error of this package. Errors of nats.js and the reason of a signal pass through unchanged.
+ * `instanceof` also recognizes the errors of another copy of the package.
+ */
 export class RingboltError extends Error {
   override name = "RingboltError";
   readonly code: ErrorCode;
@@ -117,6 +136,7 @@ export class StaleAnswer extends RingboltError {
 /**
  * Thrown by a handler to fail its job without further attempts. A retry of a task repeats only the failed
  * children that the `cause` of its exception names: a child's error, a `Child`, or an array of these.
+ * Further causes and the members of an `AggregateError` count too.
  */
 export class Reject extends Error {
   override name = "Reject";

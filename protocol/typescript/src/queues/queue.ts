@@ -78,7 +78,10 @@ export class Queue<T, R = void> {
     this.#resultCodec = options.resultCodec ?? jsonCodec();
   }
 
-  /** Returns once the group has the job. An in-memory group exists only while it has a worker or jobs. */
+  /**
+   * Returns once the group has the job. It creates a durable group, but an in-memory group exists only while
+   * it has a worker or jobs.
+   */
   async submit(data: T, options: QueueSubmitOptions = {}): Promise<Confirmation> {
     return this.#submit(
       data,

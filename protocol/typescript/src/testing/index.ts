@@ -25,7 +25,11 @@ export function define<Input = unknown, Result = unknown, State = unknown, Signa
   return new Capability(new Backend().operations, ignore, capability, formatsOf(codecs));
 }
 
-/** Makes a task for a handler. Nothing runs before `run()`. */
+/**
+ * Makes a task for a handler. Nothing runs before `run()`. No time passes for it and it has no queue, so
+ * delays, deadlines, timeouts, keys, limits and the number of attempts have no effect. The handler must
+ * suspend for an unfinished child, and cannot await its result.
+ */
 export function fakeJob(
   capability: string,
   handler: SuspendingHandler,
