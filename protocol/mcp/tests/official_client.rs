@@ -8,7 +8,6 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_ringbolt-mcp");
-const GUIDE: &str = include_str!("../../../docs/guides/agents.md");
 
 fn in_package(command: &mut Command) -> &mut Command {
     command.current_dir(env!("CARGO_MANIFEST_DIR"))
@@ -85,11 +84,22 @@ fn client_finds_services_and_prompts_agents_across_a_cluster() {
 
 #[needs(python)]
 #[test]
-fn example_prints_what_the_guide_shows() {
+fn example_repeats_the_job_of_a_killed_worker() {
     let mut python = python();
     let server = Server::start(&["--shards=2"]);
     let [printed, _] = run(python.args(["examples/agents.py", &server.nats]));
-    assert!(GUIDE.contains(&format!("```text\n{printed}```")), "{printed}");
+    let expected = [
+        "worker-1 is up",
+        "worker-1: summary of outage timeline (attempt 1)",
+        "worker-1: summary of customer complaint (attempt 1)",
+        "worker-1: summary of meeting notes (attempt 1)",
+        "worker-1 is down",
+        "worker-2 is up",
+        "worker-2: summary of weekly report (attempt 2)",
+        "worker-2: summary of old archive (attempt 1)",
+        "call: summary of this example",
+    ];
+    assert_eq!(Vec::from_iter(printed.lines()), expected);
 }
 
 #[test]

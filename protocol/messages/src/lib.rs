@@ -30,7 +30,3 @@ pub use codec::{Codec, Opened};
 pub use compression::Compression;
 pub use error::Error;
 pub use message::{BATCH_MESSAGES_MAX, Coordination, Heartbeat, Message, Status, Task, TaskResult};
-
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/guides/rust.md")]
-mod manual_examples {}

@@ -37,8 +37,8 @@ pages! {
     shared_memory_guide_publishes_over_shared_memory: "docs/guides/shared-memory.md",
     messaging_guide_prioritises_expires_and_gathers: "docs/guides/messaging.md",
     work_queue_guide_replays_a_durable_dead_letter: "docs/reference/groups.md",
-    tasks_guide_runs_a_script_and_a_nats_worker: "docs/guides/tasks.md",
-    streams_guide_stores_messages_keys_and_objects: "docs/guides/streams.md",
+    tasks_guide_runs_scripts_as_workers: "docs/guides/tasks.md",
+    streams_guide_stores_messages_and_dead_letters: "docs/guides/streams.md",
     registry_page_finds_and_calls_by_capability: "docs/reference/registry.md",
     migration_guide_starts_from_a_nats_conf: "docs/guides/migrating-from-nats.md",
     clustering_guide_runs_a_local_cluster: "docs/guides/clustering.md",
@@ -50,8 +50,8 @@ pages! {
     security_page_enables_tls_and_users: "docs/operating/security.md",
     authentication_page_issues_credentials: "docs/operating/authentication.md",
     storage_page_restores_a_backup: "docs/operating/storage.md",
-    monitoring_page_scrapes_and_reloads: "docs/operating/monitoring.md",
-    troubleshooting_page_finds_a_slow_consumer: "docs/operating/troubleshooting.md",
+    monitoring_page_reloads_with_a_token: "docs/operating/monitoring.md",
+    troubleshooting_page_replays_a_capture: "docs/operating/troubleshooting.md",
 }
 
 #[test]

@@ -34,7 +34,7 @@ pub fn difference(
     None
 }
 
-/// The frames as text, without what `docs/reference/nats-compatibility.md` says may differ: when `INFO` and
+/// The frames as text, without what may differ between the two servers: when `INFO` and
 /// `PING` come, leading zeros of sizes, how often a wrong subject of one publish is named, and whether it is
 /// when the publish is wrong in other ways too, and which of a client's subscriptions gets a message first,
 /// or a 503. So messages in a row are sorted by subscription, and keep their order within each.

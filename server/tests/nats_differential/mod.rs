@@ -1,5 +1,5 @@
 //! The same transcripts played to nats-server and to ringbolt: the answers are the same, but for the
-//! differences that `docs/reference/nats-compatibility.md` lists.
+//! differences that the cases allow. `docs/reference/nats-compatibility.md` lists those that users can meet.
 
 mod compare;
 mod links;

@@ -50,7 +50,7 @@ fn compare(name: &str, configuration: &str) {
         let ours = seen_on(nats_mode(1));
         (theirs.join().expect("nats-server serves"), ours)
     });
-    // The one alert that may differ, of TLS 1.2: docs/reference/nats-compatibility.md.
+    // The one alert that may differ, of TLS 1.2.
     let mut theirs = theirs.replace("SSLV3_ALERT_HANDSHAKE_FAILURE", "TLSV13_ALERT_CERTIFICATE_REQUIRED");
     // nats-server reads the pins of WebSocket, and lets everyone in: likewise.
     for own in ["bob", "nobody"].into_iter().filter(|_| name == "pins") {

@@ -29,16 +29,11 @@ async fn examples_run_over_each_transport() {
 #[test]
 fn guide_quotes_the_examples() {
     let compact = |text: &str| text.split_whitespace().collect::<String>();
-    let sources = [
-        include_str!("../../examples/echo.rs"),
-        include_str!("../../examples/orders.rs"),
-        include_str!("task_steps.rs"),
-    ]
-    .map(compact);
+    let source = compact(include_str!("../../examples/orders.rs"));
     let blocks: Vec<&str> =
         include_str!("../../../../docs/guides/rust.md").split("```rs\n").skip(1).collect();
     assert!(!blocks.is_empty());
     for part in blocks.iter().flat_map(|block| block.split("```").next().unwrap().split("\n\n")) {
-        assert!(sources.iter().any(|source| source.contains(&compact(part))), "{part}");
+        assert!(source.contains(&compact(part)), "{part}");
     }
 }

@@ -1,5 +1,5 @@
 //! The monitoring pages of both servers, over the same clients: the same fields, types, numbers and errors,
-//! but for what `docs/reference/nats-compatibility.md` lists.
+//! but for the differences that the cases allow.
 
 mod pages;
 mod people;

@@ -1,5 +1,5 @@
-//! The differences that docs/reference/nats-compatibility.md lists, each under the conditions that bring it
-//! about.
+//! The known differences, each under the conditions that bring it about. Those on which a program can depend
+//! are also in docs/reference/nats-compatibility.md.
 
 use super::view::Difference;
 use crate::streams::wire::INBOX;

@@ -1,5 +1,4 @@
-//! ringbolt beside nats-server: the same answers and deliveries, but for what
-//! docs/reference/nats-compatibility.md lists.
+//! ringbolt beside nats-server: the same answers and deliveries, but for what [`known`] lists.
 //!
 //! Nothing tells when nats-server has done all that follows from a step. So what differs is played again
 //! with longer rests, and counts if it differs at every pace.
