@@ -5,6 +5,15 @@
 //! A *staged* restore takes any number of transfers, and survives their failures. Each begins with the same
 //! request, which is then an update that sets a new marker. The stream stays closed in between, so that only
 //! the transfers assign sequences, and so that the right to restore is the only one that can.
+//!
+//! Such a request has `"staged": {"step": STEP, "origin": N, "verified": N}`, and its transfer ends with an
+//! empty chunk. The stream's info shows the two numbers in `_ringbolt.restoring`, and then in `staged` until
+//! it stores another message.
+//!
+//! `resume` sets the configuration, and takes a snapshot of later messages in the format of nats-server 2.15.
+//! Its `state.json` removes the messages below `first_seq`, and up to 16,384 that `removed` lists. It closes
+//! a finished stream again only if that has stored no message since, and an update has given it
+//! [`RESUMABLE_KEY`]. In a cluster, all nodes must have the feature `staged_restores`.
 
 use crate::base::error::{BAD_REQUEST, Error, Result, refuse};
 use crate::base::settings::Settings;
