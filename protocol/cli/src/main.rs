@@ -149,7 +149,7 @@ fn admin(matches: &ArgMatches, out: Output) -> Result<Admin> {
     let is_default = context::apply_to_admin(matches, &mut flags, &mut timeout)?.is_none()
         && matches.value_source("admin") == Some(ValueSource::DefaultValue);
     let urls = matches.get_one::<String>("server").expect("it has a default");
-    let may_be_another_server = is_default && !locate::has_local_server(urls);
+    let may_be_another_server = is_default && !locate::has_default_server(urls);
     let only_reads = matches!(matches.subcommand_name(), None | Some("list" | "show" | "streams"));
     if may_be_another_server && !only_reads {
         return Err(Status::Usage.because(

@@ -51,11 +51,12 @@ fn replay_of_all_dead_letters_fails_if_it_keeps_one() {
 fn admin_commands_name_what_to_add_and_change_nothing_if_the_variable_names_another_host() {
     isolated(
         r#"serve
-        for url in LocalHost:7701 nats://127.0.0.1 127.0.0.2:7700 '[::1]:7700' {unix,shm}://$PWD/bus; do
+        for url in LocalHost:7700 nats://127.0.0.1 127.0.0.2:7700 '[::1]:7700' {unix,shm}://$PWD/bus; do
             export RINGBOLT_URL=$url
             ringbolt top 2>notes; [[ ! -s notes ]]
             prints 0 '0 purged' ringbolt dlq purge --all
         done
+        RINGBOLT_URL=127.0.0.1:7701 prints 2 RINGBOLT_ADMIN ringbolt dlq purge --all
         export RINGBOLT_URL=bus.invalid:7700
         prints 0 'Using 127.0.0.1:9090*--admin' ringbolt top
         prints 0 'Using 127.0.0.1:9090*--admin' ringbolt dlq list

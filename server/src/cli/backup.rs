@@ -73,11 +73,16 @@ pub fn commands() -> [Command; 2] {
     ]
 }
 
-pub fn main((action, matches): (&str, &ArgMatches), config: &Config) -> Result<String, String> {
+/// `expects_key`: the settings that the command was given name a key of the store.
+pub fn main(
+    (action, matches): (&str, &ArgMatches),
+    config: &Config,
+    expects_key: bool,
+) -> Result<String, String> {
     let path = matches.get_one::<PathBuf>("FILE").expect("clap requires it");
     let names = |flag| matches.get_many::<String>(flag).into_iter().flatten().cloned().collect();
     let selection = Selection { accounts: names("account"), streams: names("stream") };
-    let keys = KeySource::of(action, matches)?;
+    let keys = KeySource::of(action, matches, expects_key)?;
     if action == "restore" {
         let replaces_placement = matches.contains_id("placement-tag") || matches.get_flag("no-placement");
         let options = RestoreOptions {

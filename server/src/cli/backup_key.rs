@@ -19,13 +19,16 @@ pub struct KeySource {
     /// The key of `--key-file`.
     given: Option<Keys>,
     is_unencrypted: bool,
+    /// The user takes the store for encrypted.
+    is_expected: bool,
 }
 
 impl KeySource {
-    pub fn of(action: &str, matches: &ArgMatches) -> Result<KeySource, String> {
+    pub fn of(action: &str, matches: &ArgMatches, is_expected: bool) -> Result<KeySource, String> {
         let current = matches.get_one::<PathBuf>("key-file").map(|path| key_in_file(path)).transpose()?;
         let given = current.map(|current| Keys { current, ..Keys::default() });
-        Ok(KeySource { given, is_unencrypted: action == "backup" && matches.get_flag("unencrypted") })
+        let is_unencrypted = action == "backup" && matches.get_flag("unencrypted");
+        Ok(KeySource { given, is_unencrypted, is_expected })
     }
 
     /// The key for a new file, or `None` if it is not to be encrypted.
@@ -40,6 +43,11 @@ impl KeySource {
         };
         if !keys.is_empty() {
             seal()?;
+        } else if self.is_expected && !self.is_unencrypted {
+            return Err(
+                "the settings name a key, but the server has no key: use --key-file or --unencrypted"
+                    .to_owned(),
+            );
         }
         Ok(keys.into_iter().next())
     }

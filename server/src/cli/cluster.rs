@@ -2,7 +2,6 @@
 //!
 //! Each node has its own subdirectory, with a log, a ports file and a lock that it holds while it lives.
 
-use super::words::complain;
 use crate::io::files::{create, named, replace};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, arg, value_parser};
@@ -132,8 +131,9 @@ fn plan(directory: &Path, matches: &ArgMatches) -> Result<Plan, String> {
     if is_running && (has_other_size || has_other_links) {
         return Err("the running nodes are grouped differently: run `cluster stop` first".to_owned());
     }
-    if is_running && is_given("flags") && flags != earlier.flags {
-        complain(format_args!("warning: the running nodes keep their flags until `cluster stop`"));
+    let has_other_flags = is_given("flags") && flags != earlier.flags;
+    if is_running && (has_other_flags || is_given("port") && port != earlier.port) {
+        return Err("the running nodes have other flags: run `cluster stop` first".to_owned());
     }
     Ok(Plan {
         clusters: if is_given("clusters") { clusters } else { earlier.clusters },

@@ -71,11 +71,18 @@ pub fn main() -> ExitCode {
         Ok(checked) => checked,
         Err(errors) => return config_errors(&errors),
     };
+    if matches!(matches.subcommand_name(), Some("dlq" | "streams" | "nodes"))
+        && let Some(flag) = flag_of_another_server(&sources)
+    {
+        complain(format_args!("{flag} does not choose the server that this command asks: give --admin"));
+        return ExitCode::from(EXIT_CONFIG);
+    }
     if matches.subcommand_name() == Some("dlq") {
         return dlq::main(&matches, &config);
     }
     if let Some(action) = matches.subcommand_matches("streams").and_then(ArgMatches::subcommand) {
-        return told(backup::main(action, &config));
+        let is_set = |key: &&str| sources.value(key).is_some_and(|value| !value.is_empty());
+        return told(backup::main(action, &config, ["streams_key_file", "streams_key"].iter().any(is_set)));
     }
     if let Some(action) = matches.subcommand_matches("nodes").and_then(ArgMatches::subcommand) {
         return told(nodes::main(action, &config));
@@ -108,6 +115,16 @@ pub fn main() -> ExitCode {
     }
 }
 
+/// A flag that describes a server, while the admin address is the default one, which may be another's.
+fn flag_of_another_server(sources: &Sources) -> Option<&str> {
+    let flag = |key| match sources.get(key) {
+        Some((_, Origin::Flag(flag))) => Some(flag.as_str()),
+        _ => None,
+    };
+    let is_default = sources.get("admin").is_none_or(|(_, origin)| *origin == Origin::Default);
+    ["streams_directory", "nats", "native"].into_iter().find_map(flag).filter(|_| is_default)
+}
+
 /// Runs a subcommand that does not read the server's settings. Returns `None` for the others.
 fn run_tool(name: &str, matches: &ArgMatches) -> Option<ExitCode> {
     let tool: fn(&ArgMatches) -> ExitCode = match name {
@@ -128,7 +145,13 @@ fn run_tool(name: &str, matches: &ArgMatches) -> Option<ExitCode> {
     };
     for key in SETTINGS.iter().map(|setting| setting.key).chain(["config"]) {
         if matches.value_source(key) == Some(ValueSource::CommandLine) {
-            warn(format_args!("warning: --{} has no effect on `{name}`", key.replace('_', "-")));
+            let flag = key.replace('_', "-");
+            // The nodes would run without the setting, which may be their users.
+            if name == "cluster" {
+                complain(format_args!("--{flag} is for the nodes: give it to `cluster start` after --"));
+                return Some(ExitCode::from(EXIT_CONFIG));
+            }
+            warn(format_args!("warning: --{flag} has no effect on `{name}`"));
         }
     }
     Some(tool(matches))

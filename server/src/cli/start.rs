@@ -147,6 +147,9 @@ pub(super) fn config_errors(errors: &[ConfigError]) -> ExitCode {
 /// Settings whose values are not those that stand in a file of nats-server, and that go by their own names.
 const IN_OTHER_WORDS: [&str; 2] = ["log", "slow_consumer"];
 
+/// Settings that need a restart, and whose change must not seem to have protected the data.
+const PROTECTIONS: [&str; 4] = ["streams_key_file", "streams_key", "streams_sync", "audit_file"];
+
 /// What a server was started with, and what was read since.
 pub(super) struct Read {
     listening: Config,
@@ -173,6 +176,9 @@ impl Read {
             if name == key { before.name_of(key) } else { name }
         };
         let differs = |before: &Sources, key: &str| before.value(key) != now.value(key);
+        if let Some(key) = PROTECTIONS.iter().find(|key| differs(&self.started, key)) {
+            return Err(format!("{}: changing this setting requires a restart", name(&self.started, key)));
+        }
         let last = self.last.borrow();
         let soon = soon.iter().filter(|setting| differs(&last, setting.key));
         let later = later.iter().filter(|setting| differs(&self.started, setting.key));

@@ -188,8 +188,7 @@ impl Sources {
     }
 
     /// Reads the `RINGBOLT_…` variables, and returns a warning for each that is not a setting. Such a
-    /// variable may be a typing error, but it may also belong to another program, so it does not prevent the
-    /// start.
+    /// variable may belong to another program, so it is an error only if it is nearly a setting's name.
     pub fn add_environment(
         &mut self,
         variables: impl Iterator<Item = (OsString, OsString)>,
@@ -208,6 +207,7 @@ impl Sources {
                 // Variables of the other ringbolt tools, and of Kubernetes.
                 (None, ref value)
                     if is_of_tools(key) || is_of_service(key, value.as_deref().unwrap_or_default()) => {}
+                (None, _) if is_misspelt(key) => errors.push(self::unknown(&name, "the environment")),
                 (None, _) => unknown.push(self::unknown(&name, "the environment")),
             }
         }
@@ -256,7 +256,7 @@ fn is_of_service(key: &str, value: &str) -> bool {
     let is_number = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
     key.contains("SERVICE_HOST")
         || key.contains("SERVICE_PORT")
-        || value.contains("://")
+        || key.ends_with("PORT") && value.contains("://")
         || behind_port.is_some_and(is_number)
 }
 
@@ -292,17 +292,22 @@ fn plain_text(setting: &Setting, value: &toml::Value) -> Option<String> {
 }
 
 pub(super) fn unknown(key: &str, origin: impl fmt::Display) -> ConfigError {
-    let bare = key.strip_prefix("RINGBOLT_").unwrap_or(key).to_lowercase();
-    let closest = SETTINGS
-        .iter()
-        .map(|setting| (strsim::levenshtein(&bare, setting.key), setting.key))
-        .min()
-        .filter(|&(distance, _)| distance <= 4);
-    let message = match closest {
+    let message = match closest(key).filter(|&(distance, _)| distance <= 4) {
         Some((_, near)) => format!("is not a setting (from {origin}): did you mean {near}?"),
         None => format!("is not a setting (from {origin}): print-config lists all of them"),
     };
     ConfigError { key: key.to_owned(), message }
+}
+
+/// The setting with the most similar name, and the number of edits between them.
+fn closest(key: &str) -> Option<(usize, &'static str)> {
+    let bare = key.strip_prefix("RINGBOLT_").unwrap_or(key).to_lowercase();
+    SETTINGS.iter().map(|setting| (strsim::levenshtein(&bare, setting.key), setting.key)).min()
+}
+
+/// A short name is near to many unrelated words, so it tolerates fewer edits.
+fn is_misspelt(key: &str) -> bool {
+    closest(key).is_some_and(|(distance, near)| distance <= (near.len() / 5).min(2))
 }
 
 #[cfg(test)]

@@ -81,7 +81,12 @@ fn flags_outlast_the_death_of_all_nodes_but_not_a_stop() {
         (column(&place.must("cluster status"), 1) == ["stopped"]).then_some(())
     });
     assert_eq!(column(&place.must("cluster start --port 0"), 3), ["-"]);
-    assert!(place.run("cluster start -- --shards 2").1.contains("the running nodes keep their flags"));
+    for (change, cure) in
+        [("-- --shards 2", "cluster stop"), ("--port 9", "cluster stop"), ("--shards 2", "after --")]
+    {
+        let (has_started, output) = place.run(&format!("cluster start {change}"));
+        assert!(!has_started && output.contains(cure), "{change}: {output}");
+    }
     assert_ne!(place.read("ringbolt-cluster/node1/last-log"), "");
     place.must("cluster stop");
     assert_ne!(column(&place.must("cluster start 1 --port 0"), 3), ["-"]);

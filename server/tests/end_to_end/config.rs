@@ -150,6 +150,15 @@ fn print_config_masks_secrets_and_no_server_takes_the_mask_for_one() {
 }
 
 #[test]
+fn a_misspelt_variable_is_an_error_and_another_unknown_one_is_not() {
+    for (name, code) in [("ACCESSFILE", EXIT_CONFIG), ("LEAF_REMOTE_URL", EXIT_CONFIG), ("COLOUR", 0)] {
+        let name = format!("RINGBOLT_{name}");
+        let (found, _, stderr) = output(program().arg("check-config").env(&name, "nats://hub"));
+        assert!(found == Some(code) && stderr.contains(&name), "{name}: {found:?}, {stderr}");
+    }
+}
+
+#[test]
 fn check_config_names_everything_that_is_wrong_in_one_run() {
     let directory = directory();
     let path = file(directory.path(), "outbox_byte_max = 1\nwait = \"fast\"\nnative = true\n");

@@ -171,14 +171,14 @@ fn lines_for_the_journal_start_with_their_level() {
     };
     // The unknown variable is reported before the log is set up, and the route through the log.
     let warnings = [
-        ("RINGBOLT_SHARD", "1"),
+        ("RINGBOLT_COLOUR", "1"),
         ("RINGBOLT_CLUSTER", "127.0.0.1:0"),
         ("RINGBOLT_CLUSTER_ROUTES", "nats://:1"),
         ("RINGBOLT_CLUSTER_STREAMS", "local"),
     ];
     for format in ["text", "json", "nats"] {
         let log = journal("log", &[&warnings[..], &[("RINGBOLT_LOG_FORMAT", format)]].concat(), true);
-        assert!(has(&log, "<4>", "RINGBOLT_SHARD") && has(&log, "<4>", "has no host"), "{log}");
+        assert!(has(&log, "<4>", "RINGBOLT_COLOUR") && has(&log, "<4>", "has no host"), "{log}");
         assert!(has(&log, "<6>", "stopped") && log.lines().all(|line| line.starts_with('<')), "{log}");
     }
     let log = journal("log", &[("RINGBOLT_WAIT", "never")], false);

@@ -234,10 +234,13 @@ fn what_only_a_restart_could_make_safe_is_not_reloaded() {
         ("authorization { token: t }", "tls { OWN, verify: true }"),
         (websocket, "debug: false"),
         ("tls { OWN, verify: true }", "tls { OWN, verify_and_map: true }"),
+        ("jetstream { STORE }", "jetstream { STORE, key: secret }"),
+        ("jetstream { STORE, sync_interval: '2m' }", "jetstream { STORE }"),
     ] {
         let files = Authority::new();
-        let (server, reload) = changing(&files, first);
-        reload(&server, next, "requires a restart");
+        let store = format!("store_dir: {:?}", files.path("store"));
+        let (server, reload) = changing(&files, &first.replace("STORE", &store));
+        reload(&server, &next.replace("STORE", &store), "requires a restart");
     }
 }
 

@@ -163,6 +163,7 @@ fn no_pem_block_is_skipped_silently() {
     assert_refused(&place, &format!("check-config --tls-verify yes {}", files.flags()), "no PEM block");
     files.revoke("bob");
     files.write("ca", &(files.read("crl") + &ca));
+    assert_refused(&place, &format!("check-config --tls-verify yes {}", files.flags()), "would be admitted");
     let _server = place.start(&files.flags());
     await_some("a warning", || place.read("log").find("X509 CRL block at line 1 is ignored"));
 }

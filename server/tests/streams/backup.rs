@@ -158,6 +158,20 @@ fn the_backup_of_an_encrypted_store_is_encrypted_and_outlasts_a_rotation() {
     assert_recorded_answers(&rotated, directory);
 }
 
+#[test]
+fn a_setting_that_the_asked_server_lacks_is_not_ignored() {
+    let directory = unpack("0.1.0/store-stopped");
+    let directory = directory.path();
+    fs::write(directory.join("key"), "key").expect("it is written");
+    let server = start(directory, &format!("{FLAGS} store"));
+    assert_run(&server, directory, "backup all --streams-key-file key", 1, "the server has no key");
+    assert!(!directory.join("all").exists());
+    assert_run(&server, directory, "backup all --streams-key-file key --unencrypted", 0, "saved all");
+    // The file is missing, so no server would be asked even without the refusal.
+    let words = "streams restore missing --replace-existing --streams-directory other";
+    assert_outcome(command_in(directory).args(words.split(' ')), 2, "give --admin");
+}
+
 /// The fixture is the output of `streams backup` for `store-stopped` with the key `first`.
 #[test]
 fn a_backup_in_format_2_is_restored_whole_with_its_key() {

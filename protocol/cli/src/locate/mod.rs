@@ -97,15 +97,34 @@ fn default_admin(timeout: Duration, out: Output) -> Result<String> {
     }
 }
 
-/// Whether one of these addresses can only be on this host, and so goes with the default admin address.
-pub fn has_local_server(urls: &str) -> bool {
-    nats_port::parse(urls).unwrap_or_default().iter().any(|(_, address)| match &address.endpoint {
+/// Whether one of these addresses goes with the default admin address. Another port of this host may be a
+/// second server or a tunnel.
+pub fn has_default_server(urls: &str) -> bool {
+    endpoints(urls).filter(is_local).any(|endpoint| {
+        matches!(
+            endpoint,
+            Endpoint::Host(_, nats_port::NATS_PORT | nats_port::NATIVE_PORT) | Endpoint::Path(_)
+        )
+    })
+}
+
+fn has_local_server(urls: &str) -> bool {
+    endpoints(urls).any(|endpoint| is_local(&endpoint))
+}
+
+fn endpoints(urls: &str) -> impl Iterator<Item = Endpoint> {
+    nats_port::parse(urls).unwrap_or_default().into_iter().map(|(_, address)| address.endpoint)
+}
+
+/// Whether an address can only be on this host.
+fn is_local(endpoint: &Endpoint) -> bool {
+    match endpoint {
         Endpoint::Host(host, _) => match host.parse::<IpAddr>() {
             Ok(ip) => ip.to_canonical().is_loopback() || ip.is_unspecified(),
             Err(_) => format!(".{}", host.trim_end_matches('.')).to_lowercase().ends_with(".localhost"),
         },
         Endpoint::Path(_) => true,
-    })
+    }
 }
 
 /// The listeners of a local cluster, after the default address has failed for `reason`.

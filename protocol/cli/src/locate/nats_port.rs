@@ -11,8 +11,8 @@ use std::io::ErrorKind;
 use std::net::IpAddr;
 
 const SCHEME: &str = "nats://";
-const NATS_PORT: u16 = 4222;
-const NATIVE_PORT: u16 = 7700;
+pub const NATS_PORT: u16 = 4222;
+pub const NATIVE_PORT: u16 = 7700;
 
 pub fn has_scheme(urls: &str) -> bool {
     urls.split(',').any(|url| url.trim().starts_with(SCHEME))

@@ -28,9 +28,18 @@ pub fn write(options: &AckOptions, config: &mut ConsumerConfig) {
     }
 }
 
+fn read(config: &ConsumerConfig) -> GroupOptions {
+    GroupOptions::read(|key| config.metadata.get(key).map(String::as_str)).unwrap_or_default()
+}
+
+/// Whether the member relies on an order that its group does not keep. No update can add one.
+pub fn lacks_order(join: &DurableJoin) -> bool {
+    join.options.ordered_by.is_some() && join.options.ordered_by != read(&join.found).ordered_by
+}
+
 /// For each option of the consumer: its name, the member's value and the group's.
 fn values(options: &AckOptions, config: &ConsumerConfig) -> Vec<(&'static str, String, String)> {
-    let found = GroupOptions::read(|key| config.metadata.get(key).map(String::as_str)).unwrap_or_default();
+    let found = read(config);
     let mut values = vec![
         ("wait", duration_text(options.wait_nanos), duration_text(config.ack_wait as u64)),
         ("max", options.deliveries_max.to_string(), config.max_deliver.to_string()),

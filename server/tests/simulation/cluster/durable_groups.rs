@@ -171,6 +171,18 @@ fn each_member_gets_its_prefetch_and_a_free_one_gets_the_most_urgent_job() {
 }
 
 #[test]
+fn a_member_that_asks_for_another_order_than_its_group_has_is_refused() {
+    for (mut site, first) in Site::each().zip(["max=5", "ordered=header:Key"].into_iter().cycle()) {
+        site.join(first);
+        for options in ["ordered=subject", "ordered=subject;declare"] {
+            let member = site.anywhere("A", &site.subscription(options));
+            site.run(SECOND);
+            assert!(site.text(member).contains("the group exists with another order"), "{options}");
+        }
+    }
+}
+
+#[test]
 fn a_declared_group_stores_jobs_and_members_may_have_their_own_slots() {
     for mut site in Site::each() {
         let creator = site.join("prefetch=1;wait=10m;declare");

@@ -220,7 +220,7 @@ pub const RULES: &[Rule] = &[
         severity: Severity::Warning,
         kind: Kind::Bottleneck,
         advice: "Use a faster disk, or keep other programs off it.",
-        runbook: "docs/operating/troubleshooting.md#streams-are-slow-or-refuse-messages",
+        runbook: "docs/operating/troubleshooting.md#publishes-are-slow",
         check: slow_disk,
     },
     Rule {
@@ -244,7 +244,7 @@ pub const RULES: &[Rule] = &[
         severity: Severity::Warning,
         kind: Kind::Trend,
         advice: "Set limits on the streams, or add storage.",
-        runbook: "docs/operating/troubleshooting.md#streams-are-slow-or-refuse-messages",
+        runbook: "docs/operating/troubleshooting.md#a-store-or-a-stream-fills-up",
         check: storage_limit,
     },
     Rule {

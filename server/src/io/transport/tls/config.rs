@@ -83,7 +83,7 @@ impl TlsConfig {
             identity.add_chain(certificate, &certified.cert);
             keys.push(Arc::new(certified));
         }
-        warn_of_unused_blocks(settings, &mut warnings);
+        check_unused_blocks(settings, &mut warnings)?;
         if let Some(path) = &settings.ca_file {
             // A listener that verifies no client does not need the file, but its clients need that CA.
             let trusted = certificates("tls_ca_file", path).unwrap_or_default();
@@ -315,8 +315,11 @@ pub(super) fn certificates(key: &str, path: &Path) -> Result<Vec<CertificateDer<
         .map_err(in_file(key, path))
 }
 
-/// Warns about each PEM block that no setting reads. One file may serve several settings.
-fn warn_of_unused_blocks(settings: &TlsSettings, warnings: &mut Vec<String>) {
+/// Warns about each PEM block that no setting reads, and fails if that would leave revocations unchecked. One
+/// file may serve several settings.
+fn check_unused_blocks(settings: &TlsSettings, warnings: &mut Vec<String>) -> Result<(), ConfigError> {
+    let verifies_without_list =
+        settings.clients != ClientCertificates::Unasked && settings.crl_file.is_none();
     for path in settings.files() {
         let has_certificates = settings.ca_file.as_ref() == Some(path)
             || settings.certificates.iter().any(|(certificate, _)| certificate == path);
@@ -326,6 +329,11 @@ fn warn_of_unused_blocks(settings: &TlsSettings, warnings: &mut Vec<String>) {
                 Some(Kind::Certificate) if !has_certificates => "move it to tls_cert_file or tls_ca_file",
                 Some(Kind::PrivateKey) if !std::mem::take(&mut wants_key) => {
                     "only the first key in tls_key_file is used"
+                }
+                Some(Kind::RevocationList) if verifies_without_list => {
+                    let message =
+                        "has a revocation list, whose clients would be admitted: name the file here";
+                    return Err(in_file("tls_crl_file", path)(message.to_owned()));
                 }
                 Some(Kind::RevocationList) if settings.crl_file.as_ref() != Some(path) => {
                     "move it to tls_crl_file"
@@ -338,6 +346,7 @@ fn warn_of_unused_blocks(settings: &TlsSettings, warnings: &mut Vec<String>) {
             warnings.push(format!("{path}: the {label} block at line {line} is ignored: {reason}"));
         }
     }
+    Ok(())
 }
 
 pub(super) fn in_file(key: &str, path: &Path) -> impl Fn(String) -> ConfigError {
