@@ -54,6 +54,12 @@ pub(super) fn secured(
     if config.access.by_certificate != listening.access.by_certificate {
         return wrong("verify_and_map", "changing how clients are identified requires a restart");
     }
+    if listening.native_unix.is_some() && listening.socket_mode().is_none() && config.verifies_clients() {
+        return wrong(
+            "tls_verify",
+            "the Unix socket was opened without native_unix_mode, so requiring certificates needs a restart",
+        );
+    }
     let operated = |config: &Config| {
         (config.access.delegation == Delegation::Operator)
             .then(|| (config.trust.resolver.clone(), config.access.accounts().to_vec()))

@@ -85,7 +85,13 @@ impl Config {
         self.access.required(Transport::Tcp) || self.verifies_clients()
     }
 
-    fn verifies_clients(&self) -> bool {
+    /// The mode of the Unix socket, unless the umask decides. The socket asks for no certificate, so its mode
+    /// stands in for one.
+    pub fn socket_mode(&self) -> Option<u32> {
+        self.native_unix_mode.or(self.verifies_clients().then_some(0o600))
+    }
+
+    pub fn verifies_clients(&self) -> bool {
         Listener::OF_CLIENTS.iter().filter_map(|one| self.tls.get(one)).any(|tls| tls.clients.are_required())
     }
 

@@ -89,7 +89,8 @@ settings! {
             "Path of an additional Unix socket for native protocol clients.";
         native_unix_mode: "MODE" = "", Normal Restart Public,
             "File mode of the native_unix socket, in octal. Clients need write permission: 0660 admits the \
-             server's group, and 0666 every user. If unset, the umask decides.";
+             server's group, and 0666 every user. If unset, it is 0600 where clients need certificates, and \
+             otherwise the umask decides.";
         shm_bytes_max: "SIZE" = "auto", Normal Restart Public,
             "Shared memory for all clients of native_unix together. Further clients use the socket, and 0 \
              turns shared memory off. auto is an eighth of memory_bytes_max, in addition to it.";

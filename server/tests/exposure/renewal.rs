@@ -2,7 +2,7 @@
 
 use super::peers::{Authority, HELLO, UPGRADE, ask, drop_in, from, is_served, server};
 use crate::clustering::support::private_host;
-use crate::harness::server::{Server, await_some};
+use crate::harness::server::{Server, await_some, scratch};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose,
     PKCS_RSA_SHA256, date_time_ymd,
@@ -16,6 +16,7 @@ use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::version::TLS12;
 use rustls::{ClientConfig, ClientConnection, NamedGroup, StreamOwned};
 use std::io::Write;
+use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -35,6 +36,30 @@ fn new_files_are_noticed_and_wrong_ones_change_nothing() {
     authority.issue_for_names("localhost", &["localhost", "renamed"]);
     await_some("the new certificate", || is_served(&mut connect("renamed")).then_some(()));
     assert!(is_served(&mut first));
+}
+
+#[test]
+fn the_unix_socket_is_no_way_around_client_certificates() {
+    let root = Authority::new();
+    let start = |settings: &str| {
+        root.write("toml", settings);
+        let flags =
+            format!("{} --config {} --log-file {}", root.flags(), root.path("toml"), root.path("log"));
+        let mut command = Command::new("sh");
+        command.args(["-c", r#"umask 0; exec "$0" "$@""#]).arg(server_program()).args(flags.split(' '));
+        let folder = scratch();
+        let socket = folder.path().join("socket");
+        command.arg("--native-unix").arg(&socket);
+        let server = Server::start_in(folder, command, &["--log", "info"]);
+        (server, socket.metadata().expect("the socket").permissions().mode() & 0o777)
+    };
+    assert_eq!(start("tls_verify = 'yes'").1, 0o600);
+    assert_eq!(start("tls_verify = 'yes'\nnative_unix_mode = '0660'").1, 0o660);
+    let (server, mode) = start("");
+    assert_eq!(mode, 0o777);
+    root.write("toml", "tls_verify = 'yes'");
+    server.signal("HUP");
+    await_some("a refused reload", || root.read("log").find("native_unix_mode"));
 }
 
 #[test]

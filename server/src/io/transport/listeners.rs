@@ -146,7 +146,7 @@ pub fn bind(config: &Config, acceptors: &TlsAcceptors) -> Result<(Vec<ShardListe
     });
     let (native, nats, websocket, mqtt) = (native?, nats?, websocket?, mqtt?);
     if let Some(path) = &config.native_unix {
-        let sockets = sockets::bind_unix(path, config.native_unix_mode, shards)
+        let sockets = sockets::bind_unix(path, config.socket_mode(), shards)
             .map_err(|error| failed(&format!("listening on {}", path.display()), &error))?;
         let kind = ConnectionKind { protocol: Protocol::Native, transport: Transport::Unix };
         add(ListenerSpec { kind, wrap: None, proxied: false, is_local: true }, sockets);

@@ -112,8 +112,9 @@ pub fn bind_unix(path: &Path, mode: Option<u32>, count: usize) -> io::Result<Vec
         std::fs::remove_file(path)?;
     }
     let listener = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+    // Linux creates the file with the socket's mode less the umask, so it is never wider than `mode`.
+    rustix::fs::fchmod(&listener, mode.unwrap_or(0o777).into())?;
     listener.bind(&SockAddr::unix(path)?)?;
-    // No client can connect before `listen`, so none gets in under the umask's mode.
     if let Some(mode) = mode {
         std::fs::set_permissions(path, Permissions::from_mode(mode))?;
     }
