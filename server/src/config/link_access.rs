@@ -117,7 +117,7 @@ impl Config {
     /// Whether every leaf node must prove a secret. A user name alone is not a secret.
     pub(super) fn leaves_need_login(&self) -> bool {
         match &self.links.leaf_users[..] {
-            [] => self.access.asks_everyone(Transport::Tcp),
+            [] => self.leaf_access().asks_everyone(Transport::Tcp),
             users => !users.iter().any(|(user, _)| has_no_secret(user)),
         }
     }
@@ -151,6 +151,8 @@ impl Config {
             User { ways: Transports::NONE, ..User::new("", Credential::Password(Secret::new("")), 0) };
         let nobody = access.add_user(nobody);
         access.websocket_no_auth_user = self.access.websocket_no_auth_user.map(|_| nobody);
+        let has_certificates = self.tls.get(&Listener::Leaf).is_some_and(|tls| tls.clients.are_required());
+        let admits_anonymous = self.file.is_of_nats || self.security.open || has_certificates;
         for user in self.access.users() {
             let ways = self.leaf_transports(user);
             let [is_default, is_websocket_default] =
@@ -162,11 +164,16 @@ impl Config {
             let needs_certificate = has_no_secret(user)
                 && self.access.by_certificate != Transports::NONE
                 && !(has_types && (is_default || is_websocket_default));
-            if ways == Transports::NONE || needs_certificate && !is_mapped {
+            // So does the clients' `no_auth_user`, whose name alone is no credential either.
+            let needs_secret = is_default && !has_types && !admits_anonymous;
+            if ways == Transports::NONE
+                || needs_certificate && !is_mapped
+                || needs_secret && has_no_secret(user)
+            {
                 continue;
             }
             let number = access.add_user(User { ways, ..user.clone() });
-            if is_default {
+            if is_default && !needs_secret {
                 access.no_auth_user = Some(number);
             }
             if is_websocket_default && has_types {

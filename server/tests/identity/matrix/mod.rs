@@ -32,6 +32,9 @@ const BLOCKS: [(&str, &str); 5] = [
 const ANY_PORT: (&str, i32) = ("127.0.0.1", -1);
 const FLAGS: &str = "--native-unix socket --websocket-demo yes --trusted-addresses * --hello-timeout 30s \
                      --leaf-hello-timeout 30s --cluster-hello-timeout 30s --gateway-hello-timeout 30s";
+/// Most setups leave routes and gateways without a login.
+const OPEN: &str = "--open yes";
+const CLOSED: &str = "--cluster-user a --cluster-password a --gateway-user a --gateway-password a";
 
 #[on_both_servers]
 fn users_of_the_top_level_log_in_on_all_listeners(kind: Kind) {
@@ -46,6 +49,18 @@ fn operators_and_callouts_decide_on_all_listeners(kind: Kind) {
 #[on_both_servers]
 fn no_auth_user_applies_to_its_connection_types(kind: Kind) {
     check(kind, setups::NO_AUTH_USERS);
+}
+
+#[test]
+fn no_auth_user_admits_leaf_nodes_only_if_the_settings_say_so() {
+    let secrets = &Secrets::new();
+    for setup in setups::LEAVES_OF_A_CLOSED_SERVER {
+        let server = start_with_own_settings(setup, setup.own.expect("settings"), secrets, CLOSED);
+        let target = Target::of_ringbolt(&server, setup, secrets);
+        let leaves = LISTENERS.iter().filter(|listener| listener.group.ends_with("leaf"));
+        let faults = Vec::from_iter(leaves.flat_map(|listener| compare(&target, None, listener)));
+        assert!(faults.is_empty(), "{:?}: {faults:?}", setup.blocks);
+    }
 }
 
 #[on_both_servers]
@@ -116,7 +131,7 @@ fn check(kind: Kind, setups: &[Setup]) {
         command.args(FLAGS.split(' ')).args(["--native", "127.0.0.1:0", "--ports-file", "ports"]);
         command.args(["--admin-token-file", &secrets.files.path("token")]);
         let node = Node::start_with(command, ANY_PORT, &file);
-        let own = setup.own.map(|settings| start_with_own_settings(setup, settings, secrets));
+        let own = setup.own.map(|settings| start_with_own_settings(setup, settings, secrets, OPEN));
         for (mode, server) in [("nats.conf", Some(&*node)), ("own settings", own.as_ref())] {
             let Some(server) = server else { continue };
             let target = Target::of_ringbolt(server, setup, secrets);
@@ -202,7 +217,7 @@ fn nats_conf(setup: &Setup, omitted: &[&str]) -> String {
     format!("{}\n{}\n{}", setup.block("users"), setup.block("tls"), blocks.collect::<String>())
 }
 
-fn start_with_own_settings(setup: &Setup, settings: &str, secrets: &Secrets) -> Server {
+fn start_with_own_settings(setup: &Setup, settings: &str, secrets: &Secrets, links: &str) -> Server {
     let (folder, mut command) = (scratch(), program());
     command.current_dir(&folder).args(FLAGS.split(' '));
     for (flag, name, text) in
@@ -217,8 +232,8 @@ fn start_with_own_settings(setup: &Setup, settings: &str, secrets: &Secrets) -> 
         command.args([flag, "127.0.0.1:0"]);
     }
     command.args(["--admin-token-file", &secrets.files.path("token")]);
-    // Most setups leave routes and gateways without a login.
-    Server::start_in(folder, command, &["--cluster-name", "test", "--log", "off", "--open", "yes"])
+    command.args(links.split(' '));
+    Server::start_in(folder, command, &["--cluster-name", "test", "--log", "off"])
 }
 
 /// Admits `pam` into the account `APP` until the server stops.

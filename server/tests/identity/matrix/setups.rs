@@ -142,6 +142,29 @@ pub const NO_AUTH_USERS: &[Setup] = &[
     ),
 ];
 
+/// Only with ringbolt's own settings, and without `open = yes`.
+pub const LEAVES_OF_A_CLOSED_SERVER: &[Setup] = &[
+    setup(
+        &[("users", "authorization { users: [{ <pam> }, { <lee> }] }\nno_auth_user: lee")],
+        &[(LEAVES, "pam lee")],
+    )
+    .or_own(""),
+    setup(
+        &[("users", "authorization { users: [{ <pam> }, { user: lee }] }\nno_auth_user: lee")],
+        &[(LEAVES, "pam")],
+    )
+    .or_own(""),
+    setup(&[("users", "accounts { $SYS { users: [{ <pam> }] } }")], &[(LEAVES, "pam")]).or_own(""),
+    setup(
+        &[(
+            "users",
+            "authorization { users: [{ <pam> }, { <lee>, clients: [LEAFNODE] }] }\nno_auth_user: lee",
+        )],
+        &[("leaf", "absent empty pam lee"), ("ws-leaf", "pam")],
+    )
+    .or_own(""),
+];
+
 pub const USERS_OF_ONE_LISTENER: &[Setup] = &[
     setup(&[("websocket", "authorization { <lee> }")], &[("tcp local leaf", "*"), ("ws", "lee")]),
     setup(
