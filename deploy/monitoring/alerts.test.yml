@@ -133,10 +133,17 @@ tests:
     input_series:
       - {series: 'ringbolt_work_messages{instance="good"}', values: '10000+0x80'}
       - {series: 'ringbolt_work_messages{instance="bad"}', values: '10001+0x80'}
+      - series: 'ringbolt_queue_jobs{instance="bad",queue="w",storage="memory",state="waiting"}'
+        values: '10001+0x80'
+      - {series: 'ringbolt_queue_jobs{queue="good",storage="durable",state="waiting"}', values: '10000+0x80'}
+      - {series: 'ringbolt_queue_jobs{queue="bad",storage="durable",state="waiting"}', values: '10000+0x80'}
+      - {series: 'ringbolt_queue_jobs{queue="bad",storage="durable",state="backoff"}', values: '1+0x80'}
+      - series: 'ringbolt_queue_jobs{queue="task-a",storage="durable",state="waiting"}'
+        values: '10001+0x80'
     promql_expr_test:
-      - expr: count by (instance) (ALERTS{alertname="RingboltQueueBacklog",alertstate="firing"})
+      - expr: count by (instance, queue) (ALERTS{alertname="RingboltQueueBacklog",alertstate="firing"})
         eval_time: 40m
-        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+        exp_samples: [{labels: '{instance="bad"}', value: 1}, {labels: '{queue="bad"}', value: 1}]
 
   - interval: 30s
     input_series:
@@ -172,10 +179,13 @@ tests:
     input_series:
       - {series: 'ringbolt_dead_letters_total{instance="good"}', values: '0+0x80'}
       - {series: 'ringbolt_dead_letters_total{instance="bad"}', values: '0+0x75 1+0x4'}
+      - {series: 'ringbolt_dead_letters_total{instance="durable"}', values: '0+0x80'}
+      - {series: 'ringbolt_stream_dead_letters_total{instance="good"}', values: '7+0x80'}
+      - {series: 'ringbolt_stream_dead_letters_total{instance="durable"}', values: '0+0x75 1+0x4'}
     promql_expr_test:
       - expr: count by (instance) (ALERTS{alertname="RingboltDeadLetters",alertstate="firing"})
         eval_time: 40m
-        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+        exp_samples: [{labels: '{instance="bad"}', value: 1}, {labels: '{instance="durable"}', value: 1}]
 
   - interval: 30s
     input_series:

@@ -114,12 +114,20 @@ groups:
           summary: "{{ $labels.instance }} keeps pausing publishers"
           runbook: docs/operating/troubleshooting.md#finding-a-slow-consumer
 
+      # The series of a durable group move with its leader. Tasks have their own alerts.
       - alert: RingboltQueueBacklog
-        expr: sum by (job, instance) (ringbolt_work_messages) > 10000
+        expr: |
+          sum by (job, instance) (ringbolt_work_messages) > 10000
+          or max without (instance) (
+            sum without (state) (last_over_time(ringbolt_queue_jobs{storage="durable",queue!~"task-.*"}[1m]))
+          ) > 10000
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} holds over 10,000 messages in ack groups"
+          summary: >-
+            {{ if $labels.queue }}Queue {{ $labels.queue | printf "%q" }} of account {{ $labels.account }}
+            holds over 10,000 messages{{ else }}{{ $labels.instance }} holds over 10,000 messages in ack
+            groups{{ end }}
           runbook: docs/operating/troubleshooting.md#jobs-fail-or-pile-up
 
       - alert: RingboltQueueMemory
@@ -200,7 +208,9 @@ groups:
           runbook: docs/operating/troubleshooting.md#jobs-fail-or-pile-up
 
       - alert: RingboltDeadLetters
-        expr: sum by (job, instance) (increase(ringbolt_dead_letters_total[5m])) > 0
+        expr: |
+          sum by (job, instance) (increase(ringbolt_dead_letters_total[5m])) > 0
+          or sum by (job, instance) (increase(ringbolt_stream_dead_letters_total[5m])) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has new dead letters"

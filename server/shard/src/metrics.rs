@@ -301,6 +301,9 @@ counters! {
         Gauge "stream_task_memory_full",
             "1 while the shard refuses new tasks, because unfinished ones need the rest of the memory."
             => StreamTaskMemoryFull;
+        Counter "stream_dead_letters",
+            "Dead letters sent by consumers and durable groups, including repeats but not those of tasks."
+            => StreamDeadLetters;
         Gauge "stream_dead_letters_full",
             "Streams of dead letters led here that are over 80% full and have no unroutable messages to \
              remove."

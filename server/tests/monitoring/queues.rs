@@ -72,6 +72,26 @@ fn a_group_is_one_row_whatever_the_shards_of_its_members() {
 }
 
 #[test]
+fn dead_letters_of_durable_groups_are_counted_without_those_of_tasks() {
+    let folder = scratch();
+    let server = start(&folder);
+    let mut client = Nats::connect(&server, "");
+    client.subscribe("$DLQ.>");
+    for (subject, group, count) in
+        [("$TASK.job.ocr", "task-ocr;ack;durable;task", 0.0), ("jobs", "w;ack;durable", 1.0)]
+    {
+        let mut member = server.connect();
+        member.subscribe(subject, Some(group));
+        client.request(&subject.replace("$TASK.job", "$TASKAPI.submit"), "job");
+        answer(&mut member, "+TERM");
+        await_some("the dead letter", || client.drain().pop());
+        await_some("the count", || {
+            (server.metric("ringbolt_stream_dead_letters_total") == count).then_some(())
+        });
+    }
+}
+
+#[test]
 fn a_paused_queue_is_shown_as_paused() {
     let folder = scratch();
     let server = start(&folder);

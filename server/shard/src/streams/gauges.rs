@@ -39,6 +39,7 @@ pub fn refresh(streams: &Streams, counters: &mut Counters) {
         (Counter::StreamVolumesFull, gauges.volumes_full),
         (Counter::StreamVolumesFailed, gauges.volumes_failed),
         (Counter::StreamTaskMemoryFull, streams.lacks_task_memory().into()),
+        (Counter::StreamDeadLetters, streams.dead_letters()),
         (Counter::StreamDeadLettersFull, streams.full_dead_letter_streams()),
         (Counter::StreamDeadLettersRefused, streams.refused_dead_letters()),
         (Counter::ClusterNodes, cluster.nodes),

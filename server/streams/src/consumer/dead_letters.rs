@@ -6,6 +6,7 @@ use super::lanes::GROUPS;
 use super::progress::{Death, Next, Pending, Standing};
 use super::state::Consumer;
 use crate::base::headers::{put_headers, without_headers};
+use crate::base::task_protocol::QUEUES;
 use crate::base::time::{MILLISECOND, SECOND, Time};
 use crate::context::content::Content;
 use crate::context::host::Incident;
@@ -130,6 +131,7 @@ impl Consumer {
         turn.compose(Destination::new(origin.account, &subject), &reply, Content::DeadLetter, |out| {
             write_dead_letter(message, &id, &cause, out)
         });
+        turn.common.dead_letters += u64::from(!origin.name.starts_with(QUEUES));
         if self
             .progress
             .pending

@@ -43,6 +43,8 @@ pub struct Common {
     pub turn_steps: i64,
     /// By account, the number of API requests that this shard has answered, and how many of them failed.
     pub calls: BTreeMap<String, [u64; 2]>,
+    /// The dead letters that consumers have sent, without those of tasks.
+    pub dead_letters: u64,
     /// How often a consumer has had to repeat a dead letter.
     pub refused_dead_letters: u64,
     /// The buffer that [`Turn::compose`] reuses.

@@ -158,6 +158,12 @@ impl Streams {
         self.engine.usage.all.here[super::usage::Amount::FullLetterStreams]
     }
 
+    /// The dead letters that consumers on this shard have sent, without those of tasks.
+    #[doc(hidden)]
+    pub fn dead_letters(&self) -> u64 {
+        self.common.dead_letters
+    }
+
     /// How often a consumer on this shard has had to repeat a dead letter.
     #[doc(hidden)]
     pub fn refused_dead_letters(&self) -> u64 {
