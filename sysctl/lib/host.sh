@@ -274,6 +274,7 @@ add_conflict() {
 
 find_daemon_conflicts() {
     local path comm running=' ' profile='' irqbalance=''
+    UNJUDGED=''
     for path in "$ROOT"/proc/[0-9]*/comm; do
         { IFS= read -r comm <"$path"; } 2>/dev/null || continue
         running+="$comm "

@@ -7,7 +7,7 @@
 
 # Adds a conflict for the irqbalance whose directory in /proc is $1, unless it leaves all plans alone.
 find_irqbalance_conflict() {
-    local irq numbers='' cure='' is_banned=1 knows_drivers=1
+    local irq numbers='' cure='' is_banned=1 knows_drivers=1 has_script=0
     if ((${#PLAN_NICS[@]} == 0)); then
         add_conflict irqbalance "irqbalance is running and may move interrupts to the server's cores: \
 \"ringbolt-tune irq plan --nic NAME --isolate\" prints the settings that prevent it"
@@ -22,7 +22,10 @@ find_irqbalance_conflict() {
         numbers+=" --banirq=$irq"
         [[ -n ${BANNED_IRQS[irq]:-} ]] || is_banned_by_name "$irq" || is_banned=0
     done
-    if ((!is_banned)); then
+    if ((!is_banned && has_script)); then
+        UNJUDGED="irqbalance has a --policyscript, so whether it leaves the card's interrupts alone cannot \
+be judged: \"ringbolt-tune verify\" finds those that it has moved"
+    elif ((!is_banned)); then
         cure="IRQBALANCE_ARGS=\"${numbers# }\""
         if bans_by_name; then
             cure+=" (or \"$REPLY\", which still holds when the numbers change)"
@@ -87,6 +90,7 @@ bans_shielded_cpus() {
 }
 
 # Fills the sets BANNED_IRQS and BANNED_CPUS and the array BANNED_NAMES for the process in directory $1.
+# Sets the caller's `has_script` if it has a policy script.
 read_irqbalance() {
     local -a arguments=()
     local -A setting=()
@@ -99,6 +103,7 @@ read_irqbalance() {
             --banirq=* | --banmod=*) add_ban "${1%%=*}" "${1#*=}" ;;
             --banirq | --banmod | -i | -m) add_ban "$1" "${2:-}" ;;
             -[im]*) add_ban "${1:0:2}" "${1:2}" ;;
+            --policyscript | --policyscript=* | -l*) has_script=1 ;;
         esac
         shift
     done

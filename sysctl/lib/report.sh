@@ -108,6 +108,7 @@ print_conflicts() {
     for index in "${!CONFLICT_WITH[@]}"; do
         printf '  conflict  %s: %s\n' "${CONFLICT_WITH[index]}" "${CONFLICT_TEXT[index]}"
     done
+    [[ -z $UNJUDGED ]] || printf '  note      %s\n' "$UNJUDGED"
 }
 
 count_statuses() {

@@ -62,7 +62,7 @@ leave_trial() {
 # Such as irqbalance, which would move the interrupts back in the middle of a run.
 print_trial_conflicts() {
     local text
-    for text in "${CONFLICT_TEXT[@]}"; do
+    for text in "${CONFLICT_TEXT[@]}" ${UNJUDGED:+"$UNJUDGED"}; do
         printf '  note      warning: %s\n' "$text"
     done
 }

@@ -173,12 +173,20 @@ fn irqbalance_is_no_conflict_once_it_leaves_the_plan_alone() {
     verify("--banirq=100 --banirq 101 -i 102 -i103", &[], 0);
     verify("--banirq=100 --banirq=101 --banirq=102 --banirq=1030", &[], 1).says("--banirq=103");
     verify("--banmod=mlx5_core", &[], 0);
-    verify("--banmod=ixgbe", &[], 1);
+    verify("--banmod=ixgbe", &[], 1).never_says("cannot be judged");
+    for script in ["--policyscript=/etc/ban", "--policyscript /etc/ban", "-l /etc/ban", "-l/etc/ban"] {
+        verify(script, &[], 0).says("cannot be judged").says("0 conflicts");
+    }
+    verify("-l /etc/ban -m mlx5", &[], 0).never_says("cannot be judged");
+    host.put(&affinity_file(100), "0");
+    verify("-l /etc/ban", &[], 1).says("1 differ");
+    host.put(&affinity_file(100), "4");
     // It would move the card's interrupts off the CPUs that are banned.
     verify("-j", &["IRQBALANCE_BANNED_CPULIST=4-7"], 1);
 
     host.tune("irq apply --nic eth2 --cores 4-7 --isolate").expect(0);
     verify("-m mlx5", &[], 1).says("IRQBALANCE_BANNED_CPULIST=4-7,12-15");
+    verify("-l /etc/ban", &[], 1).says("IRQBALANCE_BANNED_CPULIST=4-7,12-15").never_says("--banirq");
     verify("-m mlx5", &["IRQBALANCE_BANNED_CPULIST=4-7"], 1);
     verify("-m mlx5", &["LANG=C", "IRQBALANCE_BANNED_CPULIST=4-7,12-15"], 0);
     verify("-m mlx5", &["IRQBALANCE_BANNED_CPUS=00000000,0000f0f0"], 0);
