@@ -33,7 +33,7 @@ pub struct DeleteTenant {
     /// Only in this capability
     #[arg(long)]
     capability: Option<String>,
-    /// Succeed although other regions can have tasks of this tenant
+    /// Succeed although other regions or leaf nodes can have tasks of this tenant
     #[arg(long)]
     this_region: bool,
     #[command(flatten)]
@@ -81,27 +81,29 @@ impl Delete {
             }
             let changes = tasks.delete_all(&filter, &self.flags.options()).await?;
             let print = |counts, text, erased: Option<&[String]>| print_summary(counts, text, erased, out);
-            return report(changes, self.flags.erase, print, out);
+            return report(changes, filter.capability.as_deref(), self.flags.erase, print, out);
         }
         let (capability, options) = (self.selectors.capability.as_deref(), self.flags.options());
         if let [id] = &*self.ids {
             let deleted =
                 tasks.task(id, capability)?.delete_with_report(&options).await.map_err(with_flag)?;
             print_count(deleted.count, options.erase.then_some(&deleted.unreachable), out)?;
-            return check_reach(&deleted.unreachable, &[]);
+            check_reach(&deleted.unreachable, &[])?;
+            return check_known(capability, deleted.unknown_capability);
         }
         let mut changes = tasks.delete_ids(&self.ids, capability, &options).await?;
         if let Some(error) = changes.erasure_error.take() {
             return Err(error.into());
         }
         let count = changes.deleted;
-        report(changes, options.erase, |_, _, erased| print_count(count, erased, out), out)
+        report(changes, capability, options.erase, |_, _, erased| print_count(count, erased, out), out)
     }
 }
 
 /// `print` gets the counts of a selection, their text, and the nodes that an erasure has not reached.
 fn report(
     mut changes: Changes,
+    capability: Option<&str>,
     has_erased: bool,
     print: impl FnOnce(Value, String, Option<&[String]>) -> Result,
     out: Output,
@@ -109,7 +111,8 @@ fn report(
     changes.refused = changes.refused.into_iter().map(|(id, error)| (id, with_flag(error))).collect();
     let print = |counts, text| print(counts, text, has_erased.then_some(&*changes.unreachable));
     print_changes_with("Deleted", with_descendants, &changes, out, print)?;
-    check_reach(&changes.unreachable, &[])
+    check_reach(&changes.unreachable, &[])?;
+    check_known(capability, changes.unknown_capability)
 }
 
 impl DeleteTenant {
@@ -120,10 +123,8 @@ impl DeleteTenant {
             let deleted =
                 tasks.delete_tenant_with_report(&self.name, capability, &options).await.map_err(with_flag)?;
             print_count(deleted.count, options.erase.then_some(&deleted.unreachable), out)?;
-            return check_reach(
-                &deleted.unreachable,
-                if self.this_region { &[] } else { &deleted.other_regions },
-            );
+            check_reach(&deleted.unreachable, if self.this_region { &[] } else { &deleted.other_regions })?;
+            return check_known(capability, deleted.unknown_capability);
         }
         let mut filter = Filter::new().tenant(&self.name);
         filter.capability.clone_from(&self.capability);
@@ -177,11 +178,21 @@ fn print_summary(mut summary: Value, text: String, erased: Option<&[String]>, ou
     out.line(&summary, format!("{text}; erased {place}"))
 }
 
+/// Tells a typing error from a repeat, whose capability still has its queue.
+fn check_known(capability: Option<&str>, is_unknown: bool) -> Result {
+    let Some(name) = capability.filter(|_| is_unknown) else { return Ok(()) };
+    Err(Status::NotFound.because(format!("no queue and no task matches --capability {name}; check the name")))
+}
+
 /// Fails if the data may remain on these nodes or in these regions.
 fn check_reach(nodes: &[String], regions: &[String]) -> Result {
     let gaps = [
         (nodes, "nodes that are down keep the data until they return", "repeat the command then"),
-        (regions, "other regions keep their own tasks", "run the command in each region, with --this-region"),
+        (
+            regions,
+            "other regions or leaf nodes keep their own tasks",
+            "run the command on each, with --this-region",
+        ),
     ];
     let gaps = gaps.iter().filter(|(names, ..)| !names.is_empty());
     let gaps =

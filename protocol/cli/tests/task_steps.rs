@@ -210,7 +210,11 @@ fn deleting_needs_a_selection_and_spares_unfinished_tasks() {
 #[test]
 fn misspelt_selection_fails_but_a_repeated_one_succeeds() {
     Shell::start(&[]).run(
-        "ringbolt task submit work x --id a --tenant t
+        "prints 5 'capability work' ringbolt task delete-tenant t --capability work
+        ringbolt task submit work x --id a --tenant t
+        for words in 'delete a' 'delete a b' 'delete --all' 'delete --all --erase' 'delete-tenant t'; do
+            prints 5 'capability wrok' ringbolt task $words --capability wrok
+        done
         for verb in cancel retry 'cancel --dry-run'; do
             prints 5 'capability wrok' ringbolt task $verb --capability wrok
             for flag in tenant parent id-prefix; do
@@ -221,7 +225,27 @@ fn misspelt_selection_fails_but_a_repeated_one_succeeds() {
         prints 0 'Retried 0' ringbolt task retry --tenant t --error quota
         for count in 1 0; do prints 0 \"Canceled $count\" ringbolt task cancel --tenant t; done
         for count in 1 0; do prints 0 \"Deleted $count\" ringbolt task delete a --capability work; done
-        prints 0 'Deleted 0' ringbolt task delete-tenant t --capability work",
+        for words in 'delete a b' 'delete --all' 'delete-tenant t'; do
+            prints 0 'Deleted 0' ringbolt task $words --capability work
+        done",
+    );
+}
+
+#[needs(ip, namespaces)]
+#[test]
+fn eraser_learns_whether_a_capability_has_a_queue_or_a_task() {
+    isolated(
+        r#"echo 'no_auth_user: all, authorization { users: [{ user: all }, { user: eraser, password: e,
+            permissions: { publish: ["$TASKAPI.delete.>"] } }] }' >users
+        serve --streams-directory data --access-file users
+        erase() { ringbolt task "$@" -s eraser:e@127.0.0.1:7700; }
+        for name in old work; do ringbolt task submit $name x --id $name; ringbolt task cancel $name; done
+        ringbolt stream rm GROUP_task-old --force
+        stop; serve --streams-directory data --access-file users
+        prints 0 'Deleted 0' erase delete-tenant t --capability old
+        prints 0 'Deleted 1' erase delete old --capability old
+        for count in 1 0; do prints 0 "Deleted $count" erase delete work --capability work; done
+        prints 5 'capability wrok' erase delete work --capability wrok"#,
     );
 }
 
@@ -266,8 +290,41 @@ fn deletion_of_a_tenant_names_the_regions_that_it_has_not_reached() {
         for server in 127.0.0.1:7700 $far; do
             await ringbolt task submit work x --id a --tenant t -s $server
         done
-        prints 6 'Deleted 1 task*(cluster2)*--this-region' ringbolt task delete-tenant t --cancel
+        prints 6 'Deleted 1 task*tasks (cluster2)*--this-region' ringbolt task delete-tenant t --cancel
         prints 0 'Deleted 1 task' ringbolt task delete-tenant t --cancel --this-region -s $far"#,
+    );
+}
+
+#[needs(ip, namespaces)]
+#[test]
+fn deletion_of_a_tenant_names_the_leaf_nodes_that_have_tasks() {
+    isolated(
+        r#"node() { serve --name $1 --native 127.0.0.1:770$2 --nats off --admin off "${@:3}"; }
+        leaf() {
+            printf '[[leaf_remotes]]\nurls = ["nats://127.0.0.1:742%s"]' $3 >$1.toml
+            node $1 $2 --config $1.toml --streams-directory $1
+        }
+        for n in 0 1 2; do
+            node hub$n $n --streams-directory hub$n --leaf 127.0.0.1:742$n --cluster 127.0.0.1:622$n \
+                --cluster-name hub --cluster-routes 127.0.0.1:6220,127.0.0.1:6221,127.0.0.1:6222
+        done
+        leaf idle 6 0
+        for n in 0 1 2; do
+            leaf shop$n $((n + 3)) $n
+            ringbolt task submit work x --id a --tenant t -s 127.0.0.1:770$((n + 3))
+        done
+        await prints 6 'Deleted 0*tasks (shop0, shop1, shop2)*--this-region' ringbolt task delete-tenant t
+        await ringbolt task submit work x --id a --tenant t
+        prints 6 'Deleted 1*tasks (shop0, shop1, shop2)' ringbolt task delete-tenant t --cancel
+        prints 0 'Deleted 0' ringbolt task delete-tenant t --this-region
+        prints 0 'Deleted 1' ringbolt task delete-tenant t --cancel -s 127.0.0.1:7703"#,
+    );
+    // This leaf node may not announce its streams.
+    isolated(
+        r#"serve --streams-directory hub --leaf 127.0.0.1:7422
+        printf '[[leaf_remotes]]\nurls = ["nats://127.0.0.1"]\ndeny_imports = ["$JS.>"]' >toml
+        serve --name silent --config toml --streams-directory leaf --native 127.0.0.1:0 --nats off --admin off
+        await prints 6 'tasks (silent)' ringbolt task delete-tenant t"#,
     );
 }
 

@@ -18,6 +18,8 @@ pub struct Changes {
     /// The nodes that were down during an [erasure](super::Deletion::erase). They erase when they
     /// return.
     pub unreachable: Vec<String>,
+    /// A deletion names a capability of which the account has neither a queue nor a task.
+    pub unknown_capability: bool,
     /// Why the erasure of [`delete_each`](super::Tasks::delete_each) has failed. Repeat it, even if no task
     /// is left.
     pub erasure_error: Option<Error>,

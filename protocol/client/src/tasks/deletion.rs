@@ -46,8 +46,11 @@ pub struct Deleted {
     pub count: u64,
     /// The nodes that were down during an [erasure](Deletion::erase). They erase when they return.
     pub unreachable: Vec<String>,
-    /// For a tenant, the other regions that can have its tasks. Each needs a deletion of its own.
+    /// For a tenant, the other regions and the leaf nodes that can have its tasks. Each needs a deletion of
+    /// its own.
     pub other_regions: Vec<String>,
+    /// The deletion names a capability of which the account has neither a queue nor a task.
+    pub unknown_capability: bool,
 }
 
 #[derive(Default, Deserialize)]
@@ -59,6 +62,8 @@ struct Slice {
     unreachable: Vec<String>,
     #[serde(default)]
     other_regions: Vec<String>,
+    #[serde(default)]
+    unknown_capability: bool,
     #[serde(default)]
     refused: Vec<Refused>,
 }
@@ -210,7 +215,8 @@ impl Tasks {
         let count = self.list_length_max();
         let mut changes = Changes::default();
         let mut rest = tasks;
-        while !rest.is_empty() || options.erase {
+        // An empty list still erases, and tells whether the capability exists.
+        while !rest.is_empty() || options.erase || capability.is_some() {
             let (list, later) = rest.split_at(count.min(rest.len()));
             let payload = serde_json::to_vec(list).expect("a list is plain data");
             let request = Request::write(Verb::Delete, capability.unwrap_or_default()).payload(&payload);
@@ -265,7 +271,8 @@ impl Tasks {
 
 impl Slice {
     fn into_report(self) -> Deleted {
-        Deleted { count: self.deleted, unreachable: self.unreachable, other_regions: self.other_regions }
+        let Slice { deleted: count, unreachable, other_regions, unknown_capability, .. } = self;
+        Deleted { count, unreachable, other_regions, unknown_capability: unknown_capability && count == 0 }
     }
 
     fn add_to(self, list: &[Listed<'_>], changes: &mut Changes) {
@@ -281,6 +288,7 @@ impl Slice {
         }
         changes.deleted += self.deleted;
         changes.unreachable = self.unreachable;
+        changes.unknown_capability = self.unknown_capability && changes.deleted == 0;
     }
 
     /// The cursor names the deletion, and so never changes. A server that waits for nothing is searching.

@@ -136,12 +136,14 @@ pub struct Link {
     pub leaf: LeafState,
 }
 
-/// What MQTT stores need to know of a leaf link.
+/// What MQTT stores and deletions need to know of a leaf link.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub struct LeafState {
     /// The first configured address of a dialled peer, and its JetStream domain.
     pub remote: String,
     pub domain: String,
+    /// The peer has streams, though perhaps not in this account.
+    pub has_streams: bool,
     /// The user of an accepted peer, and whether it has permissions.
     pub user: String,
     pub is_restricted: bool,

@@ -711,8 +711,10 @@ impl Host for ShardHost<'_, '_> {
     }
 
     fn other_regions(&self, account: &str) -> Vec<String> {
-        let regions = self.bus.sinks.links.remote_streams.of_pattern(account, API_PATTERN);
-        regions.map(|(key, _)| key.cluster.clone()).collect()
+        let links = &self.bus.sinks.links;
+        let regions = links.remote_streams.of_pattern(account, API_PATTERN).map(|(key, _)| &*key.cluster);
+        let leaves = self.state.accounts.get(account).into_iter().flat_map(|&id| links.leaves_with_tasks(id));
+        regions.chain(leaves).map(str::to_owned).collect()
     }
 
     fn tell(&mut self, shard: u16, note: &[u8]) {

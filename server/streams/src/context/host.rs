@@ -353,7 +353,8 @@ pub trait Host {
         false
     }
 
-    /// The other clusters in which the account can have tasks of its own, also those that are unreachable.
+    /// The other clusters in which the account can have tasks of its own, also those that are unreachable,
+    /// and the connected leaf nodes in which it can.
     #[doc(hidden)]
     fn other_regions(&self, _account: &str) -> Vec<String> {
         Vec::new()

@@ -102,9 +102,13 @@ impl Engine {
                     return Err(Refusal::new(503, format!("stream {name} is being restored")));
                 }
             }
-            if matches!(&request, RoleRequest::Ledger(request) if request.verb == Verb::Delete) {
+            if let RoleRequest::Ledger(request) = &mut request
+                && request.verb == Verb::Delete
+            {
                 // A deletion skips the streams that this node does not know.
                 check_served(input.account, false, turn)?;
+                request.lacks_queue = !request.capability.is_empty()
+                    && self.directory.get(input.account, &queue_stream(&request.capability)).is_none();
             }
             let Some(id) = id else {
                 let text = self.answer_without_stream(&request, input.account, turn)?;
@@ -167,7 +171,7 @@ impl Engine {
                     412,
                     format!("an erasure needs stream {STREAM}: configure any capability to create it"),
                 )),
-                Verb::Delete => Ok(r#"{"deleted":0}"#.to_owned()),
+                Verb::Delete => Ok(request.report(0, request.lacks_queue, account, turn).to_string()),
                 _ => Err(Refusal::no_task(&request.id)),
             },
             RoleRequest::Output(..) if self.directory.get(account, STREAM).is_some() => {

@@ -217,6 +217,7 @@ impl LinkClient {
         LeafState {
             remote: self.remote().map(|remote| remote.identity()).unwrap_or_default(),
             domain: self.info.domain.clone(),
+            has_streams: self.connect.jetstream || self.info.jetstream,
             user: user.unwrap_or_default().to_owned(),
             is_restricted,
             payload_bytes_max: principal.payload_bytes_max(usize::MAX),

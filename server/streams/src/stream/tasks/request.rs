@@ -8,6 +8,7 @@ use ringbolt_protocol::command::Flags;
 use ringbolt_protocol::headers::{self, MESSAGE_ID, PRIORITY, RESULT, ServerHeaders, VERSION_LINE};
 pub use ringbolt_protocol::tasks::Verb;
 use serde::Deserialize;
+use serde_json::{Value, json};
 use twox_hash::XxHash3_64;
 
 use super::answers::Refusal;
@@ -169,6 +170,8 @@ pub struct Request {
     pub shortage: Option<Error>,
     /// Only the memory that consumers need was left then.
     pub lacks_memory: bool,
+    /// A deletion names a capability that has no queue.
+    pub lacks_queue: bool,
     /// The answer says that the request has changed nothing.
     pub existed: bool,
 }
@@ -259,6 +262,19 @@ fn flag(name: &str, value: &str) -> Result<bool, Refusal> {
 }
 
 impl Request {
+    /// The last answer to a deletion.
+    pub fn report(&self, deleted: u64, is_capability_unknown: bool, account: &str, turn: &Turn<'_>) -> Value {
+        let mut answer = json!({ "deleted": deleted });
+        if is_capability_unknown {
+            answer["unknown_capability"] = true.into();
+        }
+        let regions = if self.tenant.is_empty() { Vec::new() } else { turn.host.other_regions(account) };
+        if !regions.is_empty() {
+            answer["other_regions"] = json!(regions);
+        }
+        answer
+    }
+
     /// `tokens` are those of the subject after the prefix of requests.
     pub fn read(tokens: &str, input: Input<'_>, turn: &mut Turn<'_>) -> Result<Box<Request>, Refusal> {
         let (name, capability) = tokens.split_once('.').unwrap_or((tokens, ""));

@@ -164,6 +164,16 @@ impl TaskSummary {
         self.wants_history = true;
     }
 
+    /// Whether no task has this capability. It waits for [`TaskSummary::read_history`].
+    pub fn lacks(&mut self, capability: &str) -> Poll<bool> {
+        self.want_history();
+        if self.unread.is_empty() {
+            Poll::Ready(self.capabilities.number(capability) == UNNUMBERED)
+        } else {
+            Poll::Pending
+        }
+    }
+
     /// Adds the tasks that have ended before the tenure, the oldest first.
     pub fn read_history(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
         if !self.wants_history || self.unread.is_empty() {

@@ -264,26 +264,24 @@ impl Deletion {
     fn answer(&mut self, site: &mut Site<'_, '_>) -> bool {
         let now = site.turn.clock.now;
         let Some(due) = self.answer_at else { return !self.is_abandoned(now) || !self.marks.is_empty() };
-        let to = self.request.reply.within(&site.machine.birth.account);
-        let mut answer = json!({ "deleted": self.deleted });
+        let account = &site.machine.birth.account;
+        let to = self.request.reply.within(account);
         match &self.stage {
             Stage::Ended(Err(refusal)) => refusal.send(to, site.turn),
             Stage::Ended(Ok(unreachable)) => {
+                let mut answer =
+                    self.request.report(self.deleted, self.is_capability_unknown, account, site.turn);
                 if !unreachable.is_empty() {
                     answer["unreachable"] = json!(unreachable);
                 }
                 if let Some(refused) = self.selection.refusals() {
                     answer["refused"] = refused;
                 }
-                let regions = site.turn.host.other_regions(&site.machine.birth.account);
-                if !self.request.tenant.is_empty() && !regions.is_empty() {
-                    answer["other_regions"] = json!(regions);
-                }
                 send_json(to, &answer.to_string(), false, site.turn);
             }
             _ if now < due => {}
             _ => {
-                answer["cursor"] = self.cursor.to_string().into();
+                let mut answer = json!({ "deleted": self.deleted, "cursor": self.cursor.to_string() });
                 if !self.obstacle.is_empty() {
                     answer["waiting"] = self.obstacle.as_str().into();
                 }

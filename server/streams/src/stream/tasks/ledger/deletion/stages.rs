@@ -219,6 +219,9 @@ impl Deletion {
             Stage::Closing(ref outcome) => {
                 let outcome = outcome.clone();
                 ready!(self.remove_marks(site));
+                if self.request.lacks_queue && !self.request.lacks_memory && outcome.is_ok() {
+                    self.is_capability_unknown = ready!(tasks.summary.lacks(&self.request.capability));
+                }
                 match outcome {
                     Ok(()) if self.request.erases => Stage::Erasing(eraser.request()),
                     outcome => Stage::Ended(outcome.map(|()| Vec::new())),

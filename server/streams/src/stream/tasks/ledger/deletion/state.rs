@@ -99,6 +99,8 @@ pub struct Deletion {
     pub stage: Stage,
     /// The tasks that were removed since the last answer.
     pub deleted: u64,
+    /// The request's capability has no queue, and no task is left of it.
+    pub is_capability_unknown: bool,
     /// What the deletion waits for, or empty, and when it last had no obstacle.
     pub obstacle: String,
     pub unhindered_at: u64,
