@@ -271,21 +271,21 @@ fn the_dead_letter_stream_is_not_capped_by_shard_memory() {
 }
 
 #[test]
-fn misplaced_and_invalid_group_options_are_logged() {
+fn misplaced_and_invalid_group_options_are_refused_and_logged() {
     let (log, mut command) = (tempfile::NamedTempFile::new().expect("a file"), program());
     command.stderr(log.reopen().expect("a file"));
     let mut server = Server::start_in(scratch(), command, &[]);
-    let names = "SUB s a;durable 1\r\nSUB s b;durable;ack 2\r\nSUB s fine;blue 3\r\nSUB s fine;ack;max=2 4";
-    assert_eq!(told(&server, "", names), "");
-    server.connect().subscribe("s", Some("native;max=3"));
-    assert_eq!(told(&server, "", "SUB s c;ack;wait=soon 1"), "-ERR 'Invalid Queue Group Options'");
+    assert_eq!(told(&server, "", "SUB s fine;blue 1\r\nSUB s fine;ack;max=2 2"), "");
+    let names = ["a;durable", "b;durable;ack", "c;max=3", "d;ack;wait=soon"];
+    for name in names {
+        assert_eq!(told(&server, "", &format!("SUB s {name} 1")), "-ERR 'Invalid Queue Group Options'");
+    }
     let flood: Vec<String> = (0..500).map(|sid| format!("SUB s flood;durable {sid}")).collect();
-    assert_eq!(told(&server, "", &flood.join("\r\n")), "");
+    told(&server, "", &flood.join("\r\n"));
     server.signal("TERM");
     server.await_exit();
     let log = std::fs::read_to_string(&log).expect("the log");
-    let warnings =
-        |name| log.lines().filter(|line| line.contains("plain queue") && line.contains(name)).count();
-    assert_eq!(["a;durable", "b;durable;ack", "native;max=3", "fine;"].map(warnings), [1, 1, 1, 0], "{log}");
-    assert!((1..100).contains(&warnings("flood;")) && log.contains("'wait=soon'"), "{log}");
+    let lines = |name| log.lines().filter(|line| line.contains(name)).count();
+    assert_eq!((names.map(lines), lines("fine;")), ([1; 4], 0), "{log}");
+    assert!((1..100).contains(&lines("flood;")) && log.contains("'wait=soon'"), "{log}");
 }

@@ -4,11 +4,11 @@ use super::sender::Sender;
 use crate::bus::Bus;
 use crate::event::turn::Turn;
 use crate::monitoring::incidents::{Severity, quoted};
-use crate::queue_groups::options::{AckOptions, OptionError, parse_group, resembles_options};
+use crate::queue_groups::options::{AckOptions, OptionError, parse_group};
 use std::borrow::Cow;
 
 impl Sender {
-    /// Like [`parse_group`], with a rate-limited log line for invalid or misplaced options.
+    /// Like [`parse_group`], with a rate-limited log line for invalid or differing options.
     pub fn parse_queue_name<'a>(
         &mut self,
         name: &'a str,
@@ -16,21 +16,10 @@ impl Sender {
         turn: &mut Turn<'_>,
     ) -> Result<(Cow<'a, str>, Option<AckOptions>), OptionError> {
         let parsed = parse_group(name);
-        if parsed.is_err() || matches!(parsed, Ok((_, None))) && resembles_options(name) {
+        if let Err(error) = &parsed {
             let log_line = || {
-                let name = quoted(name.as_bytes());
-                match &parsed {
-                    Err(error) => {
-                        format!(
-                            "Invalid Queue Group Options in {name}: {}",
-                            quoted(error.to_string().as_bytes())
-                        )
-                    }
-                    Ok(_) => format!(
-                        "Warning: {name} is a plain queue group, without acknowledgements or storage: \
-                         options must follow ';ack', as in NAME;ack;durable"
-                    ),
-                }
+                let (name, error) = (quoted(name.as_bytes()), quoted(error.to_string().as_bytes()));
+                format!("Invalid Queue Group Options in {name}: {error}")
             };
             let may = self.lines.take_one(turn.now);
             bus.incidents.report(self.id, Severity::Error, may, log_line, turn);

@@ -140,6 +140,9 @@ pub fn key_header(routed_name: &str) -> Option<&str> {
 pub fn parse_group(text: &str) -> Result<(Cow<'_, str>, Option<AckOptions>), OptionError> {
     let name = base_name(text);
     if name.len() == text.len() {
+        if resembles_options(text) {
+            return Err(OptionError("options must follow NAME;ack, as in NAME;ack;durable".to_owned()));
+        }
         return Ok((Cow::Borrowed(text), None));
     }
     let parts = text[name.len()..].split(';').skip(2);
@@ -219,7 +222,7 @@ pub fn parse_group(text: &str) -> Result<(Cow<'_, str>, Option<AckOptions>), Opt
 }
 
 /// Whether any part after the first `;` is named like an option.
-pub fn resembles_options(text: &str) -> bool {
+fn resembles_options(text: &str) -> bool {
     const KEYS: [&str; 10] =
         ["wait", "max", "inflight", "pending", "reserve", "poison", "backoff", "balance", "breaker", "key"];
     text.split(';').skip(1).any(|part| match part.split_once('=') {
@@ -302,7 +305,7 @@ mod tests {
         assert_eq!(options.map(|options| options.balance), Some(Balance::Key("User".into())));
         assert_eq!((base_name(&name), key_header(&name)), ("w", Some("User")));
         assert_eq!((base_name("w;acknowledge"), key_header("w;ack")), ("w;acknowledge", None));
-        for plain in ["workers", "a;b", "a;", ";ack", "", "a;acknowledge"] {
+        for plain in ["workers", "a;b", "a;", "", "a;acknowledge"] {
             assert_eq!(parse_group(plain), Ok((plain.into(), None)), "{plain}");
         }
     }
@@ -345,6 +348,9 @@ mod tests {
             ("w;ack;durable;ordered=header:", "ordered=header:"),
             ("w;ack;durable;reserve=1", "reserve"),
             ("w;ack;", "''"),
+            ("w;durable", "NAME;ack"),
+            ("w;durable;ack", "NAME;ack"),
+            (";ack", "NAME;ack"),
         ] {
             let error = parse_group(text).expect_err(text).to_string();
             assert!(error.contains(part), "{error}");
