@@ -63,7 +63,7 @@ pub struct ClusterStatus {
     pub websocket_urls: Vec<String>,
     #[doc(hidden)]
     pub peer_ids: std::collections::BTreeSet<String>,
-    /// The expected number of nodes, or else every configured route, is connected. Set only with an operator.
+    /// The expected number of nodes, or else every configured route, is connected. Only an operator uses it.
     #[doc(hidden)]
     pub is_whole: bool,
     /// The other clusters that this server sends to, with their gateway listeners.

@@ -247,9 +247,9 @@ impl ShardState {
         if self.bus.sinks.links.channels.node.is_some() {
             coordinator.log_jetstream_peers();
         }
-        // Clustered streams and a full resolver both wait for the configured routes.
+        // Clustered streams, a full resolver and MQTT publishers all wait for the configured routes.
         let has_operator = self.bus.accounts.access().delegation == Delegation::Operator;
-        if self.bus.sinks.links.channels.node.is_some() || has_operator {
+        if self.bus.sinks.links.channels.node.is_some() || has_operator || self.bus.limits().mqtt.is_enabled {
             coordinator.publish_nodes();
         }
         for (shard, order) in coordinator.orders.drain(..) {
@@ -273,6 +273,8 @@ impl ShardState {
             Order::View(view) => self.change_view(view, turn),
             Order::Nodes(nodes) => {
                 self.have_all_routes_answered = nodes.have_all_routes_answered;
+                self.bus.mqtt.peers.knows_cluster =
+                    nodes.have_all_routes_answered || !nodes.addresses.is_empty();
                 if self.bus.sinks.links.channels.node.is_some() {
                     self.change_nodes(&nodes, turn);
                 }

@@ -105,7 +105,7 @@ impl PeerStores {
     fn review_presumed(&mut self, links: &Links, turn: &mut Turn<'_>) {
         turn.charge(self.presumed.len());
         let is_for_routes = |presumed: &PresumedStore| matches!(presumed.way, Way::Routes);
-        let needs_route = self.presumed.values().any(is_for_routes);
+        let needs_route = self.knows_cluster && self.presumed.values().any(is_for_routes);
         let route = needs_route.then(|| links.directory.values().find(|link| link.is_route())).flatten();
         self.presumed.retain(|key, presumed| {
             let Some(store) = self.all.get_mut(key) else { return false };

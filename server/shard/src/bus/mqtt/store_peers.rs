@@ -76,6 +76,9 @@ pub struct PeerStores {
     pub(super) expires_at: Option<Nanos>,
     /// The links on which this server is a leaf node.
     pub(super) spokes: Vec<Rc<Link>>,
+    /// A route leads to a node with streams, or every configured one has answered. Until then, the silence of
+    /// a peer does not show that the cluster has no store.
+    pub knows_cluster: bool,
 }
 
 impl PeerStores {

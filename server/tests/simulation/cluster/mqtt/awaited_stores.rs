@@ -130,6 +130,30 @@ fn a_member_without_streams_that_starts_alone_acknowledges_nothing() {
 }
 
 #[test]
+fn members_without_streams_wait_for_the_routes_that_have_not_answered() {
+    for (site, mut world) in Site::worlds(&[Site::Cluster, Site::Routed], 1, |_| ()) {
+        let world = &mut world;
+        if site == Site::Cluster {
+            session(world, 0, "offline", "t").leave(world);
+        }
+        site.hosts().iter().for_each(|&host| world.kill(host));
+        for host in [3, 4] {
+            world.start(host, &member(host, "c", &[0, 1, 2, 3, 4]));
+        }
+        world.run(10 * SECOND);
+        let mut device = Device::connect_to(world, 3, v5(""));
+        publish_unacknowledged(world, &mut device, "attempt");
+        device.ending(world);
+        site.hosts().iter().for_each(|&host| site.start(host, world));
+        world.run(20 * SECOND);
+        send(world, 3, Message::new("t", "kept", 1));
+        if site == Site::Cluster {
+            resume(world, 0, "offline").expect(world, "kept");
+        }
+    }
+}
+
+#[test]
 fn a_leaf_node_whose_hub_has_no_store_acknowledges_also_during_an_outage() {
     for (_, mut world) in Site::worlds(&[Site::Bare], 2, |_| ()) {
         let world = &mut world;
