@@ -1,8 +1,9 @@
 //! Restricted and shared hosts: no io_uring, low resource limits, cgroup quotas and busy neighbours.
 
 use super::store::Store;
+use crate::harness::native::Client;
 use crate::harness::nats::Nats;
-use crate::harness::server::{Server, await_some};
+use crate::harness::server::{Server, await_some, scratch};
 use ringbolt_needs::needs;
 use ringbolt_testkit::server_program;
 use ringbolt_testkit::{block_io_uring, require_root};
@@ -359,4 +360,21 @@ fn epoll_serves_as_many_clients_as_check_host_reports() {
     let server = Server::start_in(folder, limited(), &flags);
     let _clients: Vec<_> = (0..912).map(|_| server.connect()).collect();
     server.await_metric("ringbolt_connections", |count| count == 912.0);
+}
+
+#[test]
+fn clients_leave_open_files_for_routes() {
+    let flags = ["--io", "epoll", "--shards", "1", "--cluster-name", "c", "--cluster", "127.0.0.1:0"];
+    let full = Server::start_in(scratch(), under("ulimit -n 400 && exec"), &flags);
+    let greeted = |_| {
+        let mut client = Client::silent(&full.native);
+        client.try_greet().is_ok().then_some(client)
+    };
+    // The shard has this many slots.
+    let _clients: Vec<Client> = (0..288).map_while(greeted).collect();
+    let ports = fs::read(full.folder.path().join("ports")).expect("the ports");
+    let ports: serde_json::Value = serde_json::from_slice(&ports).expect("JSON");
+    let route = ports["cluster"].as_str().expect("an address");
+    let other = Server::start(&[&flags[..], &["--cluster-routes", route]].concat());
+    other.await_metric("ringbolt_routes", |count| count >= 3.0);
 }

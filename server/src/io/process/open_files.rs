@@ -14,6 +14,8 @@ const STORE_PER_SHARD: usize = 3 * storage::FILES_MAX + 32;
 const STORE_PER_SHARD_MIN: usize = 16;
 /// Accepted sockets that may wait for one shard: as many as it starts in two turns.
 const IN_TRANSIT_MAX: u64 = 64;
+/// The part of a shard's capacity that a member of a cluster keeps for routes and gateways, up to an eighth.
+const LINKS_MAX: u64 = 64;
 /// The table costs 8 bytes per descriptor, so it grows further only when it must.
 const GROWN_MAX: u64 = 128 << 10;
 
@@ -22,6 +24,7 @@ pub(super) struct OpenFiles {
     shards: u64,
     reserved: u64,
     connections_max: u64,
+    has_peers: bool,
     /// The server does not start with a lower limit.
     pub limit_min: u64,
 }
@@ -40,6 +43,7 @@ impl OpenFiles {
             shards: shards as u64,
             reserved: (BASE + admin::CONNECTIONS_MAX + shards * (PER_SHARD + store)) as u64,
             connections_max: config.connections_max as u64,
+            has_peers: config.links.cluster.is_some() || config.links.gateway.is_some(),
         }
     }
 
@@ -50,6 +54,12 @@ impl OpenFiles {
         }
         // Clients get at least a quarter, since the reserve is rarely used in full.
         limit.saturating_sub(self.reserved).max(limit / 4) / self.shards
+    }
+
+    /// The part of the capacity that clients and leaf nodes may take.
+    pub fn clients_max(self, backend: Backend, limit: u64) -> u64 {
+        let capacity = self.capacity(backend, limit);
+        if self.has_peers { capacity - LINKS_MAX.min(capacity / 8) } else { capacity }
     }
 
     /// Grows the process's table of descriptors to the size that the connections need. The kernel doubles it
@@ -69,7 +79,7 @@ impl OpenFiles {
 
     /// Describes the capacity if it is below `connections_max`.
     pub fn shortfall(self, backend: Backend, limit: u64) -> Option<String> {
-        let capacity = self.capacity(backend, limit);
+        let capacity = self.clients_max(backend, limit);
         (capacity < self.connections_max).then(|| {
             format!(
                 "the open-file limit of {limit} allows {} connections ({capacity} per shard; connections_max \

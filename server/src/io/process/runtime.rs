@@ -107,7 +107,7 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
             commands: Arc::clone(commands),
             report: report.clone(),
             options: options.clone(),
-            limits: limits.clone(),
+            limits: shard_limits(config, limits),
             access: config.access.clone(),
             identity: identity.clone(),
             interest: interest.clone(),
@@ -168,6 +168,15 @@ fn start_links(
 fn ring_doorbell(wakers: &ShardWakers<Doorbell>) -> impl Fn(ShardId) + use<> {
     let wakers = Arc::clone(wakers);
     move |shard| wakers[usize::from(shard)].doorbell.ring()
+}
+
+/// Lowers `connections_max` where clients would otherwise take the open files that routes need.
+fn shard_limits(config: &Config, limits: &Limits) -> Limits {
+    let (open_files, backend, limit) =
+        (OpenFiles::new(config), Backend::current(), descriptor_limit().into());
+    let most = open_files.clients_max(backend, limit);
+    let most = if most < open_files.capacity(backend, limit) { most as usize } else { usize::MAX };
+    Limits { connections_max: limits.connections_max.min(most), ..limits.clone() }
 }
 
 /// Returns each shard's endpoint for hand-overs, or none if shards keep what they accept.
