@@ -108,9 +108,7 @@ pub fn run<E: From<String> + Display>(
 fn has_any_of(remaining: &Value, before: &Value) -> bool {
     let [remaining, before] = [remaining, before].map(|list| list.as_array().map_or(&[][..], Vec::as_slice));
     let is_old = |letter: &Value| before.iter().any(|old| old["id"] == letter["id"]);
-    // A full group on another shard keeps a replayed letter under a new id, without having delivered it.
-    let is_returned = |letter: &Value| letter["reason"] == "exhausted" && letter["deliveries"] == 0;
-    remaining.iter().any(|letter| before.len() >= COMPARED_MAX || is_old(letter) || is_returned(letter))
+    remaining.iter().any(|letter| before.len() >= COMPARED_MAX || is_old(letter))
 }
 
 /// Subjects and errors come from clients, and must not begin a line of their own.

@@ -78,17 +78,15 @@ fn a_rejected_job_is_worked_off_when_it_is_replayed() {
 }
 
 #[test]
-fn replay_of_all_fails_if_a_full_group_on_another_shard_returns_a_letter() {
+fn replay_of_all_fails_if_a_group_on_another_shard_is_full() {
     let server = Server::start(&["--shards", "2", "--work-bytes-max", "1MiB"]);
-    // The letters of shard 0 are replayed first, so those that return to it stay there.
     let (mut worker, mut client) = (server.connect_to_shard(0), server.connect_to_shard(1));
-    let confirmed = "Ringbolt-Unroutable: dead-letter\r\nNats-Expected-Stream: ringbolt\r\n";
-    for _ in 0..8 {
-        publish(&mut client, "job", confirmed, &"x".repeat(200 << 10));
+    for _ in 0..16 {
+        publish(&mut client, "job", "Ringbolt-Unroutable: dead-letter\r\n", &"x".repeat(200 << 10));
     }
     worker.subscribe("job", Some("workers;ack;prefetch=1;wait=1h"));
     let (code, _, stderr) = dlq(&server, &["replay", "--all"]);
-    assert!(code == Some(1) && stderr.contains("exhausted") && stderr.contains("were kept"), "{stderr}");
+    assert!(code == Some(1) && stderr.contains("were kept"), "{stderr}");
 }
 
 #[test]

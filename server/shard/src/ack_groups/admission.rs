@@ -16,7 +16,7 @@ impl AckGroups {
         let group = &self.groups[task.group];
         let free = bytes_max.saturating_sub(self.bytes + self.usage.bounded_overhead_bytes());
         if task.is_replay() {
-            // The server replays a dead letter, which it may have given up already. That frees as much.
+            // Confirmed dead letters may fill the memory, and only their replay frees it.
             return task.weight() <= free;
         }
         let free = free.saturating_sub(self.dead_letters.confirmed_bytes());

@@ -7,6 +7,7 @@
 use super::ack_exchange::AckExchange;
 use super::fan_out::FanOut;
 use super::links::announce::Announcer;
+use super::sinks::Replay;
 use crate::ack_groups::capacity::{Capacity, Conditions};
 use crate::ack_groups::directory::{Draw, GroupId, Site, SiteId};
 use crate::ack_groups::hand_over::STEPS_AT_ONCE;
@@ -218,7 +219,7 @@ impl AckExchange<'_> {
 
 impl FanOut<'_> {
     /// Replaces the shard that was drawn for a new message, if another has more capacity. `None` is this
-    /// shard.
+    /// shard, where a replay always starts.
     #[inline(never)]
     pub(super) fn steer_to_shard(
         &mut self,
@@ -229,6 +230,9 @@ impl FanOut<'_> {
     ) -> Option<ShardId> {
         let (id, own) = ((message.publication.account, Rc::clone(&group.name)), self.sinks.own);
         let sites = self.sinks.ack_groups.sharing.directory.get_mut(&id);
+        if sites.is_some() && self.sinks.replay != Replay::No {
+            return None;
+        }
         let Some(sites) = sites.filter(|sites| !sites.is_even()) else { return drawn };
         let shard = drawn.unwrap_or(own);
         let draw = Draw {

@@ -1,9 +1,8 @@
 //! Connects ack groups to outboxes and the mesh: accepts messages, delivers them and passes on acks.
 
-use super::sinks::Sinks;
+use super::sinks::{Replay, Sinks};
 use crate::ack_groups::ack_format::{self, Verb, reply_subject};
 use crate::ack_groups::acks::AckSender;
-use crate::ack_groups::dead_letters::DeadLetter;
 use crate::ack_groups::delivery_headers::{self, Rewritten, Whole};
 use crate::ack_groups::group::Group;
 use crate::ack_groups::redelivery::DUE_AT_ONCE;
@@ -68,13 +67,9 @@ impl Sinks {
             self.confirm(message.publication, confirm, Some(first), true, turn);
             return true;
         }
-        // Another shard has given up the dead letter, and cannot be told of a refusal.
-        if message.publication.publisher.shard != self.own && task.is_replay() && !self.has_room_for(&task) {
-            task.overload = true;
-            let letter =
-                DeadLetter { reason: DeadLetterReason::Exhausted, buried: turn.now, task: Box::new(task) };
-            self.ack_groups.dead_letters.keep(letter, self.limits.dead_letters_memory_bytes_max());
-            return true;
+        if self.replay != Replay::No && !self.has_room_for(&task) {
+            self.replay = Replay::Refused;
+            return false;
         }
         if self.delivery.pressure.sheds(task.lane()) {
             turn.count_drops(Counter::DropsEmergency, 1, message);

@@ -1,6 +1,7 @@
 //! Publishes, stores, replays and purges dead letters.
 
 use super::Bus;
+use super::sinks::Replay;
 use crate::ack_groups::dead_letters::{DeadLetter, DeadLetterReport};
 use crate::base::ids::{ConnectionId, PublisherId};
 use crate::base::reserved::DEAD_LETTERS;
@@ -163,7 +164,22 @@ impl Bus {
         turn.effects.letters = Some(DeadLettersDone { count, left });
     }
 
-    /// Republishes the original message. Returns false, and keeps the dead letter, if it has no recipient.
+    /// Publishes the message of a dead letter. Returns whether the letter may be deleted: the message has a
+    /// recipient, and no ack group has refused it.
+    pub fn publish_replay(
+        &mut self,
+        connection: ConnectionId,
+        subject: &str,
+        publication: &Publication<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        self.sinks.replay = Replay::Running;
+        let taken =
+            self.publish_as(PublisherId { shard: self.sinks.own, connection }, subject, publication, turn);
+        std::mem::replace(&mut self.sinks.replay, Replay::No) == Replay::Running && taken
+    }
+
+    /// Republishes the original message. Returns false if the dead letter stays.
     pub fn replay_dead_letter(&mut self, number: u64, turn: &mut Turn<'_>) -> bool {
         let Some(letter) = self.sinks.ack_groups.dead_letters.take(number) else { return false };
         let (block, rest) = letter.task.parts();
@@ -179,7 +195,7 @@ impl Bus {
         let header_options =
             HeaderOptions::read(&payload[..header_bytes as usize], self.identity.unix_epoch_nanos);
         let publication = letter.task.publication(&header_options, Payload::Copied(&payload), header_bytes);
-        let taken = self.publish_as_server(&letter.task.subject, &publication, turn);
+        let taken = self.publish_replay(ConnectionId::NOBODY, &letter.task.subject, &publication, turn);
         if taken {
             turn.counters.add(Counter::DeadLettersReplayed, 1);
         } else {

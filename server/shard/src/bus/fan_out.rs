@@ -1,6 +1,6 @@
 //! Sends a message to its match set: local subscribers, other shards, streams and queue groups.
 
-use super::sinks::Sinks;
+use super::sinks::{Replay, Sinks};
 use super::submission_ages;
 use crate::base::ids::{AccountId, ConnectionId, ShardId, StreamTarget};
 use crate::budget::steps::{MEMBER_STEPS, MEMBERS_PER_STEP};
@@ -421,7 +421,7 @@ impl FanOut<'_> {
         drops
     }
 
-    /// The shard that owns the message's key or deduplication id.
+    /// The shard that owns the message's key or deduplication id. A replay has none.
     #[cold]
     pub fn home(
         &self,
@@ -431,7 +431,7 @@ impl FanOut<'_> {
     ) -> Option<ShardId> {
         let id = balancing_key(group, publication, turn).or(publication.header_options.message_id)?;
         let state = self.sinks.seed.digest();
-        Some(group.home(self.sinks.own, &state, state.hash_one(id)))
+        (self.sinks.replay == Replay::No).then(|| group.home(self.sinks.own, &state, state.hash_one(id)))
     }
 
     /// Tries local members starting at `choice`. Returns `None` if none takes the message, and `Some(false)`
@@ -521,6 +521,12 @@ impl FanOut<'_> {
         message: &impl Deliverable,
         turn: &mut Turn<'_>,
     ) -> bool {
+        if let Some(message) = message.published()
+            && self.sinks.holds_replay(&group.name, message, turn)
+            && !(group.remote.is_empty() && match_set.peers.of(Some(&group.name)).is_empty())
+        {
+            return self.sinks.keep_for(&group.name, message, turn);
+        }
         if let Some(taken) = message.search(self, (match_set, group), turn) {
             return taken;
         }

@@ -3,6 +3,7 @@
 use super::Bus;
 use super::fan_out::FanOut;
 use super::fan_out_queue::{Audience, FanOutJob};
+use super::sinks::Replay;
 use crate::base::ids::{ConnectionId, PublisherId};
 use crate::budget::memory_accounting::MemoryKind;
 use crate::budget::steps::{BYTES_PER_STEP, MEMBER_STEPS};
@@ -44,8 +45,11 @@ impl Bus {
         let foreign = match_set.foreign || publication.foreign;
         let mut fan_out = FanOut { sinks: &mut self.sinks, subject_hash, hops: 0, foreign };
         fan_out.other_shards(match_set, &message, turn);
-        // A peer gets one frame for all its groups, so their members cannot be chosen later.
-        let skips_groups = !match_set.peers.is_empty() || publication.header_options.source.is_some();
+        // A peer gets one frame for all its groups, so their members cannot be chosen later. A replay needs
+        // their answer now.
+        let skips_groups = !match_set.peers.is_empty()
+            || publication.header_options.source.is_some()
+            || fan_out.sinks.replay != Replay::No;
         if skips_groups {
             fan_out.across_servers(match_set, &message, turn);
         } else {

@@ -11,6 +11,15 @@ use crate::limits::Limits;
 use crate::mesh::{Mesh, WindowKey};
 use std::rc::Rc;
 
+/// Whether the message that is being published is a replayed dead letter.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Replay {
+    No,
+    Running,
+    /// An ack group had no room for it.
+    Refused,
+}
+
 #[derive(Debug)]
 pub struct Sinks {
     pub own: ShardId,
@@ -27,6 +36,7 @@ pub struct Sinks {
     pub may_have_block: bool,
     /// A copy of `Access::has_logins`.
     pub has_logins: bool,
+    pub replay: Replay,
 }
 
 impl Sinks {
@@ -45,6 +55,7 @@ impl Sinks {
             memory: MemoryAccounting::default(),
             may_have_block: false,
             has_logins: false,
+            replay: Replay::No,
             limits,
         }
     }

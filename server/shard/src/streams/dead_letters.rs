@@ -2,7 +2,7 @@
 
 use super::envelope::{ADMINISTRATOR, INTERNAL_INBOX};
 use super::host::ShardHost;
-use crate::base::ids::{AccountId, PublisherId};
+use crate::base::ids::{AccountId, ConnectionId};
 use crate::base::reserved::{self, DEAD_LETTERS};
 use crate::base::task_requests::is_task_request;
 use crate::base::timestamp;
@@ -169,7 +169,7 @@ impl Returned {
 }
 
 /// Republishes a dead letter given in API format. Returns whether a stream will acknowledge with the ticket,
-/// or `None` if there was no recipient.
+/// or `None` if the letter must stay.
 pub fn replay(letter: &Value, account: AccountId, ticket: u64, host: &mut ShardHost<'_, '_>) -> Option<bool> {
     let subject = letter["subject"].as_str()?.splitn(3, '.').nth(2)?;
     let is_for_server =
@@ -199,11 +199,7 @@ pub fn replay(letter: &Value, account: AccountId, ticket: u64, host: &mut ShardH
         payload: Payload::Copied(&whole),
         ..Publication::EMPTY
     };
-    let operator = PublisherId { shard: host.bus.sinks.own, connection: ADMINISTRATOR };
-    let is_taken = if is_stored {
-        host.bus.publish_as(operator, subject, &publication, host.turn)
-    } else {
-        host.bus.publish_as_server(subject, &publication, host.turn)
-    };
+    let connection = if is_stored { ADMINISTRATOR } else { ConnectionId::NOBODY };
+    let is_taken = host.bus.publish_replay(connection, subject, &publication, host.turn);
     is_taken.then_some(is_stored)
 }

@@ -1,7 +1,7 @@
 //! The admin API for dead letters: list, show, replay and purge.
 
 use super::query::Query;
-use super::shard_queries::{await_mesh, query_shard, unresponsive};
+use super::shard_queries::{query_shard, unresponsive};
 use super::state::{AdminState, JSON, Response, TEXT};
 use super::stored_dead_letters::{Action, StoredRange};
 use crate::io::channels::commands::ShardQuery;
@@ -101,10 +101,6 @@ async fn each(state: &AdminState, query: &Query<'_>, action: Action) -> Result<V
             count += done.count;
             left = done.left;
         }
-    }
-    if action == Action::Replay && count > 0 {
-        // The next list must show the letters that a full group on another shard has returned.
-        await_mesh(state).await;
     }
     for range in ranges {
         count += range.act(state, action).await?;

@@ -7,13 +7,11 @@ use ringbolt_shard::cluster::ClusterStatus;
 use serde_json::Value;
 use std::sync::mpsc::{self, Receiver, Sender, TryRecvError};
 use std::time::{Duration, Instant};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 /// The time allowed for a whole request, counted from the previous response, and again for reading the
 /// response.
 pub(super) const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
-/// A mesh under steady load is never idle, but has long passed on what it held this time ago.
-const MESH_TIME_MAX: Duration = Duration::from_secs(1);
 const ANSWER_POLL: Duration = Duration::from_millis(1);
 
 /// The response when a shard does not reply.
@@ -30,19 +28,6 @@ pub(super) async fn query_shard<T>(
     let (answer, answers) = mpsc::channel();
     state.query_sender.as_ref()?.query(shard, query(answer));
     await_reply(&answers).await
-}
-
-/// Waits until the shards have received what they have published to each other so far. After the first round
-/// of queries they have sent it all.
-pub(super) async fn await_mesh(state: &AdminState) {
-    let shards = 0..state.counters.len() as ShardId;
-    let rounds = async {
-        for shard in shards.clone().chain(shards) {
-            let ask = || query_shard(state, shard, |answer| ShardQuery::IsMeshIdle { answer });
-            while ask().await == Some(false) {}
-        }
-    };
-    let _is_busy_or_stalled = timeout(MESH_TIME_MAX, rounds).await;
 }
 
 pub(super) async fn await_reply<T>(answers: &Receiver<T>) -> Option<T> {

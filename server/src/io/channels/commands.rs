@@ -162,10 +162,6 @@ pub enum ShardQuery {
         numbers: RangeInclusive<u64>,
         answer: Sender<DeadLettersDone>,
     },
-    /// Whether the shard has no batch to send to another, and none to receive.
-    IsMeshIdle {
-        answer: Sender<bool>,
-    },
 }
 
 impl NatsClients {

@@ -127,9 +127,6 @@ impl<P: Platform> ShardLoop<P> {
                 ShardQuery::Purge { numbers, answer } => {
                     let _ = answer.send(self.run_dead_letter_event(now, Event::PurgeLetters(numbers))?);
                 }
-                ShardQuery::IsMeshIdle { answer } => {
-                    let _ = answer.send(!self.mesh.has_pending() && !self.mesh.has_inbound());
-                }
             }
         }
         Ok(())

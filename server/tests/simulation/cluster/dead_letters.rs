@@ -1,8 +1,10 @@
 //! The stream of dead letters on whole servers: its size, and what happens when it is full.
 
 use super::durable_groups::Site;
+use super::layouts::Layout;
+use super::work_sharing::work_off;
 use super::world::{SECOND, World, hub, publish};
-use ringbolt_server::sim::cluster::Socket;
+use ringbolt_server::sim::cluster::{Host, Socket};
 use ringbolt_shard::REPLAY_DEAD_LETTER;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_streams::AccountLimits;
@@ -130,7 +132,7 @@ fn dead_letters_grow_to_an_eighth_of_their_account_if_that_is_not_reserved() {
 }
 
 #[test]
-fn confirmed_jobs_that_a_replay_sends_to_a_full_shard_stay_dead_letters() {
+fn confirmed_jobs_that_a_replay_sends_to_a_full_shard_are_kept() {
     const JOIN: &str = "SUB job g;ack;prefetch=1;wait=24h 1\r\nSUB confirmed 2\r\n";
     for mut world in World::each(1) {
         (world.shards_min, world.shards_max, world.payload_bytes_max) = (4, 4, 32 << 10);
@@ -155,12 +157,75 @@ fn confirmed_jobs_that_a_replay_sends_to_a_full_shard_stay_dead_letters() {
         world.run(SECOND);
         world.replay_dead_letters(0);
         world.run(SECOND);
-        let mut done = 0;
-        while let Some(taken) = world.messages(member).pop() {
-            world.say(member, &publish(&taken.reply, "", "+ACK"));
-            done += 1;
-        }
-        assert!(0 < done && done < rejected, "{done} of {rejected} fit");
+        let done = drain(&mut world, member);
+        assert!(done > 0);
         assert_eq!(done + world.take_dead_letters(0).len(), rejected);
+    }
+}
+
+/// Acknowledges all jobs, including those that have to move to the member's shard first.
+fn drain(world: &mut World, member: Socket) -> usize {
+    let round = || {
+        world.run(SECOND);
+        Some(work_off(world, member).len()).filter(|&done| done > 0)
+    };
+    std::iter::from_fn(round).sum()
+}
+
+#[test]
+fn a_replay_into_a_full_group_loses_no_job() {
+    for (mut world, layout) in Layout::each(8) {
+        layout.start(&mut world);
+        let last = layout.hosts() as Host - 1;
+        for options in ["", ";key=User"] {
+            let job = publish("job", "Ringbolt-Unroutable: dead-letter\r\nUser: u", "");
+            world.client(0, "", &job.repeat(10));
+            let member =
+                world.client(last, "", &format!("SUB job g;ack;prefetch=1;pending=2{options} 1\r\n"));
+            // A subscriber that takes the message does not make up for the group.
+            let observer = world.client(0, "", "SUB job 1\r\n");
+            world.run(SECOND);
+            let letters = world.count(0, Counter::DeadLettersKept) as usize;
+            world.replay_dead_letters(0);
+            let done = drain(&mut world, member);
+            assert!(letters > 3 && done >= 3, "{layout:?}");
+            assert_eq!(done + world.take_dead_letters(0).len(), letters, "{layout:?}");
+            [member, observer].into_iter().for_each(|client| world.close(client));
+            world.run(SECOND);
+        }
+        assert!((0..=last).all(|host| world.count(host, Counter::DropsWorkFull) == 0));
+    }
+}
+
+#[test]
+fn a_stored_dead_letter_stays_unless_an_in_memory_group_keeps_its_job() {
+    for mut world in World::each(2) {
+        world.payload_bytes_max = 32 << 10;
+        let nodes = [1, 3][world.seed as usize % 2];
+        let mut site = Site::new(world, nodes, 8);
+        create_letters(&mut site, json!({}));
+        let durable = site.join("wait=10m");
+        for _ in 0..25 {
+            site.say(durable, &publish("jobs.a", "", &"x".repeat(30_000)));
+            let job = site.exactly(1, durable).remove(0);
+            site.say(durable, &publish(&job.reply, "", "+TERM"));
+        }
+        site.run(SECOND);
+        site.close(durable);
+        site.api("STREAM.DELETE.GROUP_w", &json!({}));
+        let member = site.client(nodes - 1, "A", "SUB jobs.a g;ack;prefetch=1;pending=2;wait=1h 1\r\n");
+        site.run(SECOND);
+        assert_eq!(site.stored(LETTERS), 25);
+        let mut replayed = 0;
+        for sequence in 1..=25 {
+            let request = json!({ "seq": sequence }).to_string();
+            let ticket =
+                site.administer(0, "A", &format!("$JS.API.{REPLAY_DEAD_LETTER}"), request.as_bytes());
+            site.until("the answer", |world| world.answers.contains_key(&ticket));
+            let answer: Value = serde_json::from_slice(&site.answers[&ticket]).expect("JSON");
+            replayed += usize::from(answer["success"] == true);
+        }
+        assert!((3..25).contains(&replayed), "{replayed}");
+        assert_eq!((drain(&mut site, member), site.stored(LETTERS) as usize), (replayed, 25 - replayed));
     }
 }

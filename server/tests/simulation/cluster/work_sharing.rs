@@ -14,7 +14,7 @@ fn jobs(numbers: std::ops::Range<usize>, header: &str) -> String {
 }
 
 /// Acknowledges jobs one by one until none arrives. Returns their bodies.
-fn work_off(world: &mut World, worker: Socket) -> Vec<String> {
+pub fn work_off(world: &mut World, worker: Socket) -> Vec<String> {
     let mut done = Vec::new();
     while let [job] = &world.messages(worker)[..] {
         world.say(worker, &publish(&job.reply, "", "+ACK"));

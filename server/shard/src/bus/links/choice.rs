@@ -107,11 +107,19 @@ impl FanOut<'_> {
             let members = group.map_or(0, GroupMatch::members) + importing.map_or(0, |group| group.members);
             let mut link = self.draw(members, &able, key, turn);
             if !self.sinks.ack_groups.sharing.directory.is_empty()
-                && key.is_none()
                 && importing.is_none()
                 && local.published().is_some()
             {
-                link = self.steer_to_server((group, &able), link, message, turn);
+                if self.sinks.holds_replay(name, message, turn) {
+                    taken |= match group {
+                        Some(group) => self.member((match_set, group), local, turn),
+                        None => !able.is_empty() && self.sinks.keep_for(name, message, turn),
+                    };
+                    continue;
+                }
+                if key.is_none() {
+                    link = self.steer_to_server((group, &able), link, message, turn);
+                }
             }
             if let (None, Some(group)) = (link, group) {
                 if self.member((match_set, group), local, turn) {
@@ -127,14 +135,7 @@ impl FanOut<'_> {
             chosen.extend(link.zip(Some(name)));
         }
         if message.publication.header_options.is_stored {
-            // nats-server has passed the copy for its stream to its subscribers too.
-            let storing = peers.of(Some(STREAMS_GROUP));
-            let has_copy = |link: &Link| {
-                link.is_gateway() && !link.is_ringbolt && storing.iter().any(|peer| *peer.link == *link)
-            };
-            chosen.retain(|(link, name)| {
-                !(name.is_empty() && match_set.streams().is_empty() && has_copy(link))
-            });
+            drop_stored_copies(match_set, &mut chosen);
         }
         if is_gateway_reply {
             taken |= self.send_gateway_replies(match_set, &mut chosen, local, message, turn);
@@ -230,6 +231,15 @@ impl FanOut<'_> {
         });
         found?.0
     }
+}
+
+/// nats-server has passed the copy for its stream to its subscribers too.
+fn drop_stored_copies(match_set: &MatchSet, chosen: &mut Chosen<'_>) {
+    let storing = match_set.peers.of(Some(STREAMS_GROUP));
+    let has_copy = |link: &Link| {
+        link.is_gateway() && !link.is_ringbolt && storing.iter().any(|peer| *peer.link == *link)
+    };
+    chosen.retain(|(link, name)| !(name.is_empty() && match_set.streams().is_empty() && has_copy(link)));
 }
 
 /// The value by which all servers choose the same one. For streams it is constant, so that a client's
