@@ -169,7 +169,7 @@ impl Bus {
                 || is_late_fan_out(match_set, size, &self.sinks)
                     && !self.requests.tracks(publication.account, subject);
             if self.sinks.delivery.is_large_fan_out(match_set, size, turn)
-                || waits && !publication.publisher.is_server()
+                || waits && !publication.publisher.is_server() && !match_set.is_empty()
             {
                 return self.publish_incrementally(publication, except, turn);
             }

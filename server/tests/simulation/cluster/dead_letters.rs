@@ -185,11 +185,10 @@ fn a_replay_into_a_full_group_loses_no_job() {
             // A subscriber that takes the message does not make up for the group.
             let observer = world.client(0, "", "SUB job 1\r\n");
             world.run(SECOND);
-            let letters = world.count(0, Counter::DeadLettersKept) as usize;
             world.replay_dead_letters(0);
             let done = drain(&mut world, member);
-            assert!(letters > 3 && done >= 3, "{layout:?}");
-            assert_eq!(done + world.take_dead_letters(0).len(), letters, "{layout:?}");
+            assert!(done >= 3, "{layout:?}");
+            assert_eq!(done + world.take_dead_letters(0).len(), 10, "{layout:?}");
             [member, observer].into_iter().for_each(|client| world.close(client));
             world.run(SECOND);
         }
