@@ -1,6 +1,6 @@
 //! Sends a message to its match set: local subscribers, other shards, streams and queue groups.
 
-use super::sinks::Sinks;
+use super::sinks::{Replay, Sinks};
 use super::submission_ages;
 use crate::base::ids::{AccountId, ConnectionId, ShardId, StreamTarget};
 use crate::budget::steps::{MEMBER_STEPS, MEMBERS_PER_STEP};
@@ -389,23 +389,23 @@ impl FanOut<'_> {
         message.forward(self, shard, Some(&group.name), turn)
     }
 
-    /// Delivers a queue group message for which another shard chose this one.
+    /// Delivers a queue group message for which another shard chose this one. Returns whether it was taken.
     pub fn chosen(
         &mut self,
         (match_set, group): (&MatchSet, &GroupMatch),
         message: &impl Deliverable,
         turn: &mut Turn<'_>,
-    ) {
+    ) -> bool {
         let late = message.published().is_some_and(|message| {
             message.publication.header_bytes > 0 && self.drops_expired_for(group, message, turn)
         });
-        if !late {
-            let members = group.local.len() as u32;
-            let choice = if members > 0 { turn.random.below(members) } else { 0 };
-            if self.local_member(group, choice, message, turn).is_none() {
-                self.pass_on((match_set, group), message, turn);
-            }
+        if late {
+            return true;
         }
+        let members = group.local.len() as u32;
+        let choice = if members > 0 { turn.random.below(members) } else { 0 };
+        let taken = self.local_member(group, choice, message, turn);
+        taken.unwrap_or_else(|| self.pass_on((match_set, group), message, turn))
     }
 
     /// Counts and drops an expired message, unless an ack group will dead-letter it.
@@ -421,7 +421,7 @@ impl FanOut<'_> {
         drops
     }
 
-    /// The shard that owns the message's key or deduplication id.
+    /// The shard that owns the message's key or deduplication id. A replay has none.
     #[cold]
     pub fn home(
         &self,
@@ -431,7 +431,7 @@ impl FanOut<'_> {
     ) -> Option<ShardId> {
         let id = balancing_key(group, publication, turn).or(publication.header_options.message_id)?;
         let state = self.sinks.seed.digest();
-        Some(group.home(self.sinks.own, &state, state.hash_one(id)))
+        (self.sinks.replay == Replay::No).then(|| group.home(self.sinks.own, &state, state.hash_one(id)))
     }
 
     /// Tries local members starting at `choice`. Returns `None` if none takes the message, and `Some(false)`
@@ -521,6 +521,12 @@ impl FanOut<'_> {
         message: &impl Deliverable,
         turn: &mut Turn<'_>,
     ) -> bool {
+        if let Some(message) = message.published()
+            && self.sinks.holds_replay(&group.name, message, turn)
+            && !(group.remote.is_empty() && match_set.peers.of(Some(&group.name)).is_empty())
+        {
+            return self.sinks.keep_for(&group.name, message, turn);
+        }
         if let Some(taken) = message.search(self, (match_set, group), turn) {
             return taken;
         }
