@@ -218,3 +218,19 @@ fn a_taken_id_does_not_reveal_its_capability() {
         }
     }
 }
+
+#[test]
+fn a_task_that_has_run_does_not_look_like_a_running_one_while_its_queue_is_slow() {
+    for mut fleet in with_slots(1, &[]) {
+        let [ledger, queue] = fleet.separate_leaders();
+        fleet.submit("t", &[], "fail 0");
+        assert_eq!(cause_of(&mut fleet), "backoff until");
+        let socket = fleet.connect_to(ledger);
+        fleet.pass(SECOND);
+        fleet.site.stall(queue, SECOND);
+        fleet.write(socket, &publish(&format!("$TASKAPI.list inbox.{socket}.why"), "", ""));
+        fleet.pass(SECOND * 3 / 4);
+        let task = &fleet.read(socket)[0].task_json()["tasks"][0];
+        assert!(task["state"] == "working" && task["waits_for"]["cause"] == "queue", "{task}");
+    }
+}

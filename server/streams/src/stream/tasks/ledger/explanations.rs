@@ -3,7 +3,7 @@
 //! A cause such as a rate limit changes with every start, and concerns thousands of tasks at once. So no
 //! queue reports any by itself. The ledger asks for the tasks of one answer, and holds that answer meanwhile.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use compact_str::CompactString;
 
@@ -16,7 +16,7 @@ use crate::stream::tasks::reading::Page;
 use crate::stream::tasks::request::{Request, Verb};
 use crate::stream::tasks::site::Site;
 
-/// After this time, or beyond this much in held answers, an answer goes out without the missing causes.
+/// After this time, or beyond this much in held answers, an answer gives the queue as each missing cause.
 const PATIENCE_NANOS: u64 = SECOND / 2;
 const HELD_BYTES_MAX: usize = 4 << 20;
 /// The work of a search for a similar name, in pairs of characters.
@@ -26,8 +26,8 @@ const COMPARISONS_MAX: usize = 1 << 18;
 struct Held {
     request: Box<Request>,
     page: Page,
-    /// The number of unanswered inquiries, and the monotonic time at which they are given up.
-    open: usize,
+    /// The indexes of the unanswered inquiries, and the monotonic time at which they are given up.
+    open: BTreeSet<u32>,
     until: u64,
     /// The capability of the answer's only task, if its reader may learn the names of others.
     capability: Option<CompactString>,
@@ -56,7 +56,7 @@ impl Explanations {
     ) {
         let may_ask = self.page_bytes < HELD_BYTES_MAX;
         let question = self.last_question + 1;
-        let mut open = 0;
+        let mut open = BTreeSet::new();
         // The rights of a request that names a capability say nothing about the others.
         let may_name_others = request.verb != Verb::List && request.capability.is_empty();
         let mut capability = None;
@@ -71,17 +71,17 @@ impl Explanations {
                 (Some(sequence), Some(link)) if may_ask && link.session.has_room() => {
                     let inquiry = Inquiry { question: (question, index as u32), sequence, tenant, key };
                     link.session.push(Order::Explain(inquiry), 0);
-                    open += 1;
+                    open.insert(index as u32);
                     capability = may_name_others.then(|| queue.capability.clone());
                     table.wake(place.queue);
                 }
-                (_, None) if queue.failures > 0 && !task.is_running => {
-                    page.explain(index, &WaitsFor::from(Cause::Queue).describe());
-                }
-                _ => {}
+                // The job of a new task is on its way.
+                (None, Some(link)) if link.next_task.is_some() && task.step <= 1 => {}
+                _ if task.is_running => {}
+                _ => page.explain(index, &WaitsFor::from(Cause::Queue).describe()),
             }
         }
-        if open == 0 {
+        if open.is_empty() {
             return page.send(&request, site);
         }
         self.last_question = question;
@@ -99,9 +99,14 @@ impl Explanations {
             let Some(question) = complete.pop().or((until <= site.turn.clock.now).then_some(oldest)) else {
                 return Some(until);
             };
-            let Held { request, mut page, capability, is_unserved, .. } =
+            let Held { request, mut page, open, capability, is_unserved, .. } =
                 held.remove(&question).expect("an answer is completed once");
             self.page_bytes -= page.bytes();
+            // Without a cause, a task that has had a run would look as if it ran now.
+            for index in open {
+                site.turn.budget.charge(4);
+                page.explain(index as usize, &WaitsFor::from(Cause::Queue).describe());
+            }
             if let Some(capability) = capability.filter(|_| is_unserved) {
                 let similar = served_name_like(table, &capability, &request, site);
                 page.explain(
@@ -116,7 +121,10 @@ impl Explanations {
     }
 
     pub fn on_answer(&mut self, (question, index): (u64, u32), cause: Option<WaitsFor>) {
-        let Some(held) = self.held.get_mut(&question).filter(|held| held.open > 0) else { return };
+        let Some(held) = self.held.get_mut(&question) else { return };
+        if !held.open.remove(&index) {
+            return;
+        }
         match cause {
             Some(WaitsFor { cause: Cause::NoWorker, .. }) if held.capability.is_some() => {
                 held.is_unserved = true;
@@ -124,8 +132,7 @@ impl Explanations {
             Some(cause) => held.page.explain(index as usize, &cause.describe()),
             None => {}
         }
-        held.open -= 1;
-        self.complete.extend((held.open == 0).then_some(question));
+        self.complete.extend(held.open.is_empty().then_some(question));
     }
 
     pub fn requests(&self) -> impl Iterator<Item = &Request> {
