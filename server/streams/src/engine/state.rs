@@ -123,6 +123,16 @@ impl Engine {
         let has_memory = !turn.common.is_shutting_down && self.may_compact(turn);
         let Some((stream, _)) = self.streams.get_mut(&id) else { return };
         let Some(volume) = self.volumes.get_mut(&id.volume) else { return };
+        if let Some(&sequence) = stream.machine.messages.pager.damaged.last() {
+            let machine = &mut stream.machine;
+            let name = &machine.config.name;
+            let text = format_args!("stream {name:?} cannot read message {sequence}: its segment is damaged");
+            turn.host.report(Incident::Disk, text);
+            let damaged = std::mem::take(&mut machine.messages.pager.damaged);
+            if let Some(removed) = &mut machine.removed_records {
+                removed.add_damaged(damaged);
+            }
+        }
         let due = if is_clustered {
             stream.work_in_cluster(conditions, turn)
         } else {
@@ -135,14 +145,12 @@ impl Engine {
         } else {
             self.scheduler.wake_at(id, due, turn.clock.now);
         }
-        let name = &stream.machine.config.name;
         let pager = &mut stream.machine.messages.pager;
         for load in pager.take_requests() {
             self.reads.push(id, load);
         }
-        if let Some(sequence) = pager.damaged.take() {
-            let text = format_args!("stream {name:?} cannot read message {sequence}: its segment is damaged");
-            turn.host.report(Incident::Disk, text);
+        if !pager.damaged.is_empty() {
+            self.scheduler.wake(id);
         }
         for (subject, key, is_bound) in std::mem::take(&mut stream.machine.consumers.bindings) {
             let binding = (stream.account().to_owned(), subject, id, key);

@@ -64,8 +64,8 @@ pub struct Pager {
     pub(super) has_missed: Cell<bool>,
     /// A search for literal subjects has scanned to the end of a page, so loaded pages get a subject filter.
     pub(super) wants_filters: Cell<bool>,
-    /// The sequence of the last message found damaged, until the engine reports it.
-    pub damaged: Option<u64>,
+    /// The sequences of the messages found damaged, until the stream's next turn.
+    pub damaged: Vec<u64>,
 }
 
 impl Pager {

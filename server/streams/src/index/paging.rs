@@ -49,7 +49,7 @@ impl Messages {
         if resident.is_from_disk && shared.is_none() && !chunk::is_intact(entry, body) {
             self.unreadable.insert(sequence);
             self.unreadable_bytes += self.size_of(entry);
-            self.pager.damaged = Some(sequence);
+            self.pager.damaged.push(sequence);
             return Err(self.damaged_error());
         }
         let (header_bytes, whole) = chunk::split_body(body);

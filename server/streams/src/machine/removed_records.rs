@@ -16,6 +16,8 @@ pub enum Removed {
     Submission(u64),
     /// A record that decides the state of the task with this id.
     State(CompactString),
+    /// A read has found the record with this sequence damaged.
+    Damaged(u64),
 }
 
 #[derive(Debug, Default)]
@@ -29,13 +31,15 @@ impl RemovedRecords {
     pub fn add(&mut self, subject: &str, sequence: u64, is_by_ledger: bool) {
         match split_record(subject) {
             Some((_, SUBMITTED)) => self.queue.push_back(Removed::Submission(sequence)),
-            Some((id, FINAL | FIRST_RUN | CURRENT_STEP)) if !is_by_ledger => self.add_state_of(id),
+            Some((id, FINAL | FIRST_RUN | CURRENT_STEP)) if !is_by_ledger => {
+                self.queue.push_back(Removed::State(id.into()))
+            }
             _ => {}
         }
     }
 
-    pub fn add_state_of(&mut self, id: &str) {
-        self.queue.push_back(Removed::State(id.into()));
+    pub fn add_damaged(&mut self, sequences: Vec<u64>) {
+        self.queue.extend(sequences.into_iter().map(Removed::Damaged));
     }
 
     pub fn remove_first(&mut self) {

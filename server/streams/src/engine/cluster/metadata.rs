@@ -58,7 +58,7 @@ impl Engine {
             ShardMessage::Cluster(ClusterMessage::Applied(self.cluster.metadata.read))
                 .send_to_all_shards(turn);
         }
-        if pager.damaged.is_some() {
+        if !pager.damaged.is_empty() {
             self.scheduler.wake(METADATA_ID);
             return Some(0);
         }

@@ -261,12 +261,6 @@ impl StatusRead {
             self.fields["result"] = BASE64_STANDARD.encode(result).into();
             copy_headers(&mut self.fields, block, &[("compression", COMPRESSION)]);
         }
-        // Lists must find the task among the failed ones from now on, however it had ended.
-        if site.machine.messages.unreadable.contains(end)
-            && let Some(removed) = &mut site.machine.removed_records
-        {
-            removed.add_state_of(&self.id);
-        }
         Poll::Ready(())
     }
 

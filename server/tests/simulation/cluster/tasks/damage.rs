@@ -225,6 +225,40 @@ fn a_task_whose_end_is_damaged_is_lost_and_does_not_run_again() {
 }
 
 #[test]
+fn lists_follow_a_damaged_end_whichever_read_has_found_it() {
+    for mut fleet in servers() {
+        let failed = |fleet: &mut Fleet| {
+            fleet.request("$TASKAPI.list.c", &["Task-State: failed"], "").task_json()["tasks"].take()
+        };
+        for id in ["t", "u"] {
+            fleet.verb("call", id, &[], &format!("echo 0 the result of {id}"));
+        }
+        assert_eq!(failed(&mut fleet), json!([]));
+        fleet.damage(&["t.final", "u.final"], false);
+        let tasks = failed(&mut fleet);
+        assert!(tasks[0]["id"] == "u" && tasks[1]["id"] == "t", "{tasks}");
+    }
+}
+
+#[test]
+fn a_child_whose_submission_is_damaged_or_gone_is_not_spawned_under_another_id() {
+    for mut fleet in servers() {
+        fleet.submit("t", &[], "hold");
+        for id in ["damaged", "purged"] {
+            fleet.add_child("t", id, "echo");
+            fleet.ends(id, "completed");
+        }
+        fleet.damage(&["damaged.submitted"], false);
+        fleet.api("STREAM.PURGE.TASKS", &json!({ "filter": "$TASK.state.purged.submitted" }));
+        for id in ["damaged", "purged"] {
+            let ticket = fleet.send_child("t", id, &[], "echo");
+            let answer = fleet.answer(ticket);
+            assert!(answer.header("Task-Id").is_none_or(|given| given == id), "{answer:?}");
+        }
+    }
+}
+
+#[test]
 fn a_lost_task_wakes_its_parent_and_cancels_its_children_although_no_record_names_them() {
     for mut fleet in servers() {
         fleet.submit("t", &[], "hold");

@@ -153,6 +153,15 @@ impl TaskSummary {
                         self.add_unknown(position);
                     }
                 }
+                // A task with a damaged end counts as failed, however it had ended.
+                &Removed::Damaged(sequence) => {
+                    let entry = ready!(machine.messages.get(sequence));
+                    if let Some((id, FINAL)) = entry.and_then(|it| split_record(machine.messages.subject(it)))
+                        && let Some(position) = ready!(machine.task_record(id, SUBMITTED))
+                    {
+                        self.add_unknown(position);
+                    }
+                }
             }
             machine.removed_records.get_or_insert_default().remove_first();
         }
