@@ -48,6 +48,8 @@ pub const AGE: &str = "Nats-Task-Age";
 /// Only the server sends this header, with the copy of a client's submission for which there is no queue yet.
 /// The copy is refused like the original, but stores nothing.
 pub const TRIAL: &str = "Nats-Task-Trial";
+/// The only refusal of a submission with status 503 that neither a setup nor a short wait cures.
+pub const CLOCKS_DISAGREE: &str = "a deadline or a delay needs the clocks of the servers to agree";
 /// In a failure, the hashes of the ids that the worker has named in [`CAUSE`].
 pub const CAUSES: &str = "Task-Causes";
 

@@ -1,6 +1,7 @@
 //! Holds task requests and workers' subscriptions while their streams are set up, and serves `configure`.
 //!
-//! A client's submission begins a setup only after a trial, so that a refused one creates nothing.
+//! A client's submission begins a setup only after a trial, so that a refused one creates no queue. If the
+//! trial gets status 503, the setup finds or creates only `TASKS`, and the trial is repeated.
 
 use super::configure::{QueueChange, describe};
 use super::request::{Failure, HeldRequest, TaskRequest, answer};
@@ -15,7 +16,7 @@ use crate::streams::host::ShardHost;
 use ringbolt_protocol::headers;
 use ringbolt_streams::own_api::{Answer, Call, ConsumerInfo};
 use ringbolt_streams::task_protocol::{
-    Denied, JOBS, OUTPUT_PATTERN, SCHEDULE_PATTERN, STREAM, TRIAL, is_capability,
+    CLOCKS_DISAGREE, Denied, JOBS, OUTPUT_PATTERN, SCHEDULE_PATTERN, STREAM, TRIAL, is_capability,
 };
 use ringbolt_streams::{Host, Incident, Incoming, Outgoing, Response, Streams};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -61,6 +62,8 @@ struct PendingQueue {
     setup: Setup,
     /// The setup may begin. Until then, the requests are tried one by one.
     is_needed: bool,
+    /// The next trial waits until the setup has found `TASKS`.
+    awaits_records: bool,
     /// In order of arrival. Those of `configure` have their change.
     requests: VecDeque<(HeldRequest, Option<QueueChange>)>,
     bytes: usize,
@@ -232,6 +235,7 @@ impl TaskIntake {
         let queue = PendingQueue {
             setup: Setup::new(key.0, &key.1, host.turn.now),
             is_needed,
+            awaits_records: false,
             requests: VecDeque::new(),
             bytes: 0,
             senders: BTreeMap::new(),
@@ -299,14 +303,22 @@ impl TaskIntake {
         });
         let may_pass_later = |failure: &Failure| is_behind_others && matches!(failure.status, 404 | 412);
         let queue = self.queues.get_mut(&key).expect("a queue stays while it awaits an answer");
-        queue.setup = Setup::new(key.0, &key.1, host.turn.now);
-        if let Some(failure) = Failure::of_trial(answer).filter(|failure| !may_pass_later(failure)) {
-            let (held, _) = queue.requests.pop_front().expect("the trial has its request");
-            queue.bytes -= held.bytes();
-            self.bytes -= held.bytes();
-            failure.answer(&held.incoming(), host);
-        } else {
-            queue.is_needed = true;
+        let failure = Failure::of_trial(answer).filter(|failure| !may_pass_later(failure));
+        let is_undecided =
+            failure.as_ref().is_some_and(|it| it.status == 503 && it.description != CLOCKS_DISAGREE);
+        queue.awaits_records = is_undecided && !queue.is_needed;
+        if !queue.awaits_records {
+            queue.setup = Setup::new(key.0, &key.1, host.turn.now);
+        }
+        match failure {
+            Some(failure) if queue.awaits_records => queue.setup.repeat(failure, host.turn.now),
+            Some(failure) if !is_undecided => {
+                let (held, _) = queue.requests.pop_front().expect("the trial has its request");
+                queue.bytes -= held.bytes();
+                self.bytes -= held.bytes();
+                failure.answer(&held.incoming(), host);
+            }
+            _ => queue.is_needed = true,
         }
         queue.is_asking = false;
         self.timers.insert((host.turn.now, key));
@@ -341,8 +353,8 @@ impl TaskIntake {
     /// Returns the time until the next step, unless the queue awaits an answer or is done.
     fn advance(&mut self, key: &QueueKey, streams: &Streams, host: &mut ShardHost<'_, '_>) -> Option<u64> {
         let queue = self.queues.get_mut(key).expect("a timer has its queue");
-        if !queue.is_needed {
-            return self.try_first(key, streams, host);
+        if !queue.is_needed && (!queue.awaits_records || queue.setup.has_reached_queue()) {
+            return self.try_first(key, host);
         }
         let outcome = match queue.setup.advance(streams, host) {
             Progress::Ask(request) => {
@@ -398,12 +410,10 @@ impl TaskIntake {
     }
 
     /// Like [`TaskIntake::advance`], for a queue that no request has needed yet.
-    fn try_first(&mut self, key: &QueueKey, streams: &Streams, host: &mut ShardHost<'_, '_>) -> Option<u64> {
+    fn try_first(&mut self, key: &QueueKey, host: &mut ShardHost<'_, '_>) -> Option<u64> {
         let queue = self.queues.get_mut(key).expect("a timer has its queue");
         let first = queue.requests.front().filter(|(held, _)| needs_target(held.verb(), &key.1));
-        if first.is_some() && streams.lacks_metadata_leader() {
-            queue.is_needed = true;
-        } else if let Some((held, _)) = first {
+        if let Some((held, _)) = first {
             host.turn.charge(steps_of(held.bytes()));
             queue.is_asking = true;
             self.actions.push_back(Action::AskTasks(key.0, held.trial(), Purpose::Trial(key.clone())));

@@ -24,14 +24,13 @@ impl Failure {
         Failure { status, error: 0, description: description.into() }
     }
 
-    /// The refusal in the answer to a trial, unless a setup or a repeat might cure it.
+    /// The refusal in the answer to a trial, which is empty after a timeout.
     pub fn of_trial(answer: &[u8]) -> Option<Failure> {
-        let status =
-            status_of(answer).filter(|status| matches!(status, 400 | 404 | 410 | 412 | 422 | 507))?;
-        let (_, body) = str::from_utf8(answer).ok()?.split_once("\r\n\r\n")?;
-        let body: Value = serde_json::from_str(body).ok()?;
-        let error = body["error"]["err_code"].as_u64()? as u16;
-        let description = body["error"]["description"].as_str()?.to_owned();
+        let (status, line) = refusal_in(answer)?;
+        let body = str::from_utf8(answer).ok().and_then(|text| text.split_once("\r\n\r\n"));
+        let body: Value = body.and_then(|(_, body)| serde_json::from_str(body).ok()).unwrap_or_default();
+        let error = body["error"]["err_code"].as_u64().unwrap_or(0) as u16;
+        let description = body["error"]["description"].as_str().map_or(line, str::to_owned);
         // The setup explains a stream that only has the name, and creates nothing either.
         (error != codes::NAME_IN_USE).then_some(Failure { status: status as u16, error, description })
     }

@@ -165,6 +165,17 @@ impl Setup {
         })
     }
 
+    /// Starts again after a failure that may pass, or ends with it if the time is up.
+    pub fn repeat(&mut self, failure: Failure, now: Nanos) {
+        self.must_pause = now.since(self.since) < PATIENCE_NANOS;
+        self.stage = if self.must_pause { Stage::LookAtRecords } else { Stage::Failed(failure) };
+    }
+
+    /// Whether `TASKS` is found, and the queue comes next.
+    pub fn has_reached_queue(&self) -> bool {
+        matches!(self.stage, Stage::LookAtConsumer)
+    }
+
     /// Takes the answer to the request of [`Progress::Ask`].
     pub fn on_answer(&mut self, answer: Answer, host: &mut ShardHost<'_, '_>) {
         self.stage = match answer {

@@ -1,7 +1,10 @@
 //! A refused submission creates no stream.
 
-use super::fleet::Fleet;
-use crate::simulation::cluster::world::SECOND;
+use super::fleet::{DAY, Fleet, QUEUE};
+use super::steps::with_disputed_clocks;
+use crate::simulation::cluster::world::{SECOND, World, publish};
+use ringbolt_shard::cluster::LinkSettings;
+use ringbolt_streams::AccountLimits;
 use serde_json::{Value, json};
 
 fn streams(fleet: &mut Fleet) -> Value {
@@ -75,5 +78,50 @@ fn the_requests_behind_a_refused_submission_keep_their_order_and_each_task_is_st
         fleet.request("$TASKAPI.submit.unnamed", &[], "");
         let page = fleet.request("$TASKAPI.list", &[], "").task_json();
         assert_eq!(page["tasks"].as_array().map(Vec::len), Some(4), "{page}");
+    }
+}
+
+/// Submits a first task once, and waits so long for its refusal.
+#[track_caller]
+fn check_no_queue(fleet: &mut Fleet, (header, input): (&str, &str), nanos: u64, status: u16) {
+    let socket = fleet.connect_to(0);
+    fleet.write(socket, &publish(&format!("$TASKAPI.submit.new inbox.{socket}.first"), header, input));
+    fleet.pass(nanos);
+    assert_eq!(Vec::from_iter(fleet.read(socket).iter().map(|it| it.task_status())), [status]);
+    let names = streams(fleet).to_string();
+    assert!(!names.contains("task-new"), "{names}");
+}
+
+#[test]
+fn a_submission_that_gets_status_503_creates_no_queue() {
+    for mut fleet in Fleet::each(2) {
+        fleet.submit("t", &[], "");
+        let mut config = fleet.api("STREAM.INFO.TASKS", &json!({}))["config"].take();
+        config["metadata"]["_ringbolt.restoring"] = "true".into();
+        for stream in [QUEUE, "TASKS"] {
+            fleet.api(&format!("STREAM.DELETE.{stream}"), &json!({}));
+        }
+        fleet.api("STREAM.CREATE.TASKS", &config);
+        check_no_queue(&mut fleet, ("", ""), 12 * SECOND, 503);
+    }
+    for world in World::each(1) {
+        let mut fleet = with_disputed_clocks(world, DAY as i64);
+        fleet.submit("t", &[], "");
+        check_no_queue(&mut fleet, ("Task-Delay: 1h", ""), SECOND, 503);
+    }
+}
+
+#[test]
+fn an_account_s_first_submission_creates_no_queue_if_it_does_not_fit() {
+    for world in World::each(1) {
+        let mut fleet = Fleet::new(world, 1);
+        fleet
+            .site
+            .access
+            .allow_streams(1, Some(AccountLimits { max_storage: 20_000, ..AccountLimits::NONE }));
+        let access = fleet.site.access.clone();
+        fleet.site.reload(0, &access, &LinkSettings::default());
+        fleet.pass(SECOND);
+        check_no_queue(&mut fleet, ("", &"x".repeat(30_000)), SECOND, 507);
     }
 }

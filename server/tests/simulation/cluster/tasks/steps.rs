@@ -200,7 +200,7 @@ fn a_wait_follows_the_clocks_of_the_majority() {
 }
 
 /// Two nodes, of which one has a wrong clock. Node 2 settles their dispute when it starts.
-fn with_disputed_clocks(world: World, offset: i64) -> Fleet {
+pub fn with_disputed_clocks(world: World, offset: i64) -> Fleet {
     let mut fleet = Fleet::new(world, 3);
     fleet.submit("earlier", &[], "echo");
     fleet.pass(SECOND);

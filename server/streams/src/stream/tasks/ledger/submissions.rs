@@ -7,7 +7,8 @@ use super::task::Place;
 use crate::base::codes;
 use crate::base::error::{Error, SEALED, refuse};
 use crate::base::task_protocol::{
-    CURRENT_STEP, FINAL, INPUT, RUNS, STREAM, SUBMITTED, TENANT, decode, is_token, queue_stream,
+    CLOCKS_DISAGREE, CURRENT_STEP, FINAL, INPUT, RUNS, STREAM, SUBMITTED, TENANT, decode, is_token,
+    queue_stream,
 };
 use crate::base::task_relay::{Parts, QueueLimits, header_text, key_of};
 use crate::base::time::{CENTURY, SECOND};
@@ -45,7 +46,7 @@ pub(super) struct Start {
 }
 
 /// The Unix times of a new generation.
-struct Times {
+pub(super) struct Times {
     /// The earliest start, and the wait for it if that is in the future.
     begin: u64,
     delay: Option<Condition>,
@@ -206,10 +207,10 @@ pub fn default_lifetime(awaits_key: bool, site: &Site<'_, '_>) -> u64 {
     }
 }
 
-fn times_of(request: &Request, site: &Site<'_, '_>) -> Result<Times, Refusal> {
+pub(super) fn times_of(request: &Request, site: &Site<'_, '_>) -> Result<Times, Refusal> {
     let unix = agreed_time(site)?;
     if site.turn.is_time_vague() && (request.lifetime.is_some() || request.start.is_some()) {
-        return Err(Refusal::new(503, "a deadline or a delay needs the clocks of the servers to agree"));
+        return Err(Refusal::new(503, CLOCKS_DISAGREE));
     }
     let begin = request.begin(unix);
     request.check_lifetime(begin - unix)?;

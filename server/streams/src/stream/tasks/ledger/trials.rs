@@ -1,7 +1,7 @@
 //! Tells whether a submission would be refused even if its queue existed, so that a refusal creates no queue.
 
 use super::state::Ledger;
-use super::submissions::{Start, check_records, check_size};
+use super::submissions::{Start, check_records, check_size, times_of};
 use crate::base::task_protocol::STREAM;
 use crate::context::turn::Turn;
 use crate::machine::task_eras::TICKET_BITS;
@@ -11,13 +11,14 @@ use crate::stream::tasks::request::Request;
 use crate::stream::tasks::site::Site;
 
 impl Ledger {
-    /// The checks of [`Ledger::start`] that need no queue, and that no repeat would pass.
+    /// The checks of [`Ledger::start`] that need no queue.
     pub(super) fn try_start(
         &self,
         request: &Request,
         start: &Start,
         site: &mut Site<'_, '_>,
     ) -> Result<(), Refusal> {
+        times_of(request, site)?;
         let submission = self.submission_for(request, start, &request.headers, site);
         let bytes = measure_job(request, &submission, site.turn)?;
         let room = request.shortage.clone().map_or_else(|| check_records(bytes, u64::MAX, site), Err);
