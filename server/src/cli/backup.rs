@@ -13,7 +13,7 @@ use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use ringbolt_protocol::text;
 use ringbolt_streams::Keys;
 use ringbolt_streams::backup::{
-    self, FileKey, Listed, Observer, Reader, RestoreOptions, Section, Selection, Writer,
+    self, FileKey, Listed, Observer, Reader, RestoreOptions, Saved, Section, Selection, Writer,
 };
 use std::fs::{self, File, OpenOptions};
 use std::io::{Write, stderr};
@@ -145,13 +145,14 @@ impl Backup {
         Ok(Backup { server, streams, key })
     }
 
-    fn write(&mut self, file: &File) -> Result<Vec<Section>, String> {
+    fn write(&mut self, file: &File) -> Result<Saved, String> {
         let writer = Writer::new(file, self.key.as_ref())?;
         backup::save(&mut self.server, &self.streams, writer, &mut Progress::new("saving", "messages"))
     }
 
-    /// Reports what was saved, and fails if messages may be missing.
-    fn finish(mut self, sections: &[Section], name: &Path, print: fn(&str)) -> Result<(), String> {
+    /// Reports what was saved, and fails if streams or messages may be missing.
+    fn finish(mut self, saved: &Saved, name: &Path, print: fn(&str)) -> Result<(), String> {
+        let Saved { sections, closed } = saved;
         let is_healthy = backup::is_healthy(&mut self.server)?;
         report(sections, print);
         if self.key.is_some() {
@@ -165,6 +166,10 @@ impl Backup {
         if sections.iter().any(lacks_messages) {
             return Err(format!("{} was written, but lacks the messages reported above", name.display()));
         }
+        if !closed.is_empty() {
+            let (name, closed) = (name.display(), closed.join(", "));
+            return Err(format!("{name} was written, but lacks {closed}: finish their migration or restore"));
+        }
         Ok(())
     }
 }
@@ -174,12 +179,12 @@ fn save_to_standard_output(selection: &Selection, keys: &KeySource, config: &Con
     let name = Path::new("standard output");
     let output = file_argument::standard_output().map_err(named(name))?;
     let mut backup = Backup::begin(selection, keys, config)?;
-    let sections = backup.write(&output)?;
+    let saved = backup.write(&output)?;
     if output.metadata().map_err(named(name))?.is_file() {
         output.sync_all().map_err(named(name))?;
     }
-    backup.finish(&sections, name, print_to_standard_error)?;
-    print_to_standard_error(&format!("saved to standard output; streams: {}", sections.len()));
+    backup.finish(&saved, name, print_to_standard_error)?;
+    print_to_standard_error(&format!("saved to standard output; streams: {}", saved.sections.len()));
     Ok(())
 }
 
@@ -208,11 +213,11 @@ fn save(
         fs::rename(&partial, path)?;
         sync_folder_of(path)
     };
-    let sections = saved
-        .and_then(|sections| commit().map(|()| sections).map_err(named(path)))
+    let saved = saved
+        .and_then(|saved| commit().map(|()| saved).map_err(named(path)))
         .inspect_err(|_| drop(fs::remove_file(&partial)))?;
-    backup.finish(&sections, path, print)?;
-    Ok(sections)
+    backup.finish(&saved, path, print)?;
+    Ok(saved.sections)
 }
 
 fn restore(

@@ -386,3 +386,22 @@ fn a_worker_that_joins_during_a_restore_gets_the_restored_jobs() {
     assert_run(&server, directory.path(), "restore all --account FLEET", 0, "restored");
     assert_tasks_resume(&mut worker, "A");
 }
+
+#[test]
+fn a_backup_names_the_closed_streams_that_it_leaves_out_and_counts_as_incomplete() {
+    let folder = scratch();
+    let directory = folder.path();
+    let server = start(directory, "--shards 2 --streams-directory data");
+    let mut client = Nats::connect(&server, "");
+    create(&mut client, "OPEN", json!({}));
+    let state = json!({ "messages": 0, "first_seq": 0, "last_seq": 0 });
+    let staged = json!({ "step": "begin", "origin": 1, "verified": 0 });
+    let request = json!({ "config": { "name": "COPY" }, "state": state, "staged": staged });
+    let answer = client.api("STREAM.RESTORE.COPY", &request.to_string());
+    assert!(answer["error"].is_null(), "{answer}");
+    assert_run(&server, directory, "backup all", 1, "lacks $G/COPY");
+    // A backup of nothing must not take the place of that one.
+    assert_run(&server, directory, "backup all --force --stream COPY", 1, "migration");
+    assert_outcome(command_in(directory).args(["streams", "check", "all"]), 0, "$G/OPEN: messages");
+    assert_run(&server, directory, "backup open --stream OPEN", 0, "streams: 1");
+}

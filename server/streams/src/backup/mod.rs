@@ -14,5 +14,5 @@ pub use crate::machine::snapshot::BATCH_BYTES_MAX;
 pub use file::{Reader, Section, Writer, verify};
 pub use key::{FileKey, Salt};
 pub use restore::{RestoreOptions, restore};
-pub use save::{is_healthy, list, save};
+pub use save::{Saved, is_healthy, list, save};
 pub use session::{Observer, Selection, Server, label};

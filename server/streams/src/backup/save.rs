@@ -109,17 +109,25 @@ fn copiers_first(streams: &[Listed]) -> Vec<&Listed> {
     ordered
 }
 
-/// Writes a backup of `streams` with a new `writer`. Returns the streams that were saved.
+/// What a backup has, and what it lacks.
+#[derive(Debug, Default)]
+pub struct Saved {
+    pub sections: Vec<Section>,
+    /// The labels of the streams that are left out, because their restore or migration is unfinished.
+    pub closed: Vec<String>,
+}
+
+/// Writes a backup of `streams` with a new `writer`. Fails if it could save none of them because they are
+/// closed.
 pub fn save(
     server: &mut dyn Server,
     streams: &[Listed],
     writer: Writer<impl Write>,
     observer: &mut dyn Observer,
-) -> Result<Vec<Section>, String> {
+) -> Result<Saved, String> {
     let renewed_at = server.elapsed();
-    let mut saver = Saver { server, writer, retaining: BTreeSet::new(), renewed_at };
+    let mut saver = Saver { server, writer, retaining: BTreeSet::new(), renewed_at, saved: Saved::default() };
     let mut unvisited: BTreeSet<StreamKey<'_>> = streams.iter().map(Listed::key).collect();
-    let mut sections = Vec::new();
     for stream in copiers_first(streams) {
         unvisited.remove(&stream.key());
         for origin in stream.origin_keys() {
@@ -128,15 +136,14 @@ pub fn save(
             }
         }
         let label = label(&stream.account, &stream.name);
-        if let Some(section) =
-            saver.export(stream, &label, observer).map_err(|why| format!("{label}: {why}"))?
-        {
-            sections.push(section);
-        }
+        saver.export(stream, &label, observer).map_err(|why| format!("{label}: {why}"))?;
         saver.retaining.remove(&stream.key());
     }
+    if saver.saved.sections.is_empty() && !saver.saved.closed.is_empty() {
+        return Err("all selected streams are closed: finish their migration or restore first".to_owned());
+    }
     saver.writer.finish()?;
-    Ok(sections)
+    Ok(saver.saved)
 }
 
 struct Saver<'a, W> {
@@ -146,6 +153,7 @@ struct Saver<'a, W> {
     retaining: BTreeSet<StreamKey<'a>>,
     /// When `retaining` was last renewed, by [`Server::elapsed`].
     renewed_at: Duration,
+    saved: Saved,
 }
 
 impl<'a, W: Write> Saver<'a, W> {
@@ -161,13 +169,8 @@ impl<'a, W: Write> Saver<'a, W> {
         Ok(())
     }
 
-    /// Writes one stream to the file. Returns `None` if the stream was deleted or its restore is unfinished.
-    fn export(
-        &mut self,
-        stream: &Listed,
-        label: &str,
-        observer: &mut dyn Observer,
-    ) -> Result<Option<Section>, String> {
+    /// Writes one stream to the file, unless it was deleted or is closed.
+    fn export(&mut self, stream: &Listed, label: &str, observer: &mut dyn Observer) -> Result<(), String> {
         let mut section = Section::default();
         let mut buffer = Vec::new();
         while section.stage != Stage::Complete {
@@ -186,13 +189,15 @@ impl<'a, W: Write> Saver<'a, W> {
                 }
                 Err(error) if error == NO_STREAM || error == RESTORING => {
                     self.writer.frame(&frame::encode(&Record::Deleted))?;
-                    let why = if error == RESTORING { "its restore is unfinished" } else { "it was deleted" };
+                    let why = if error == RESTORING { "it is closed" } else { "it was deleted" };
                     observer.skipped(label, why);
-                    return Ok(None);
+                    self.saved.closed.extend((error == RESTORING).then(|| label.to_owned()));
+                    return Ok(());
                 }
                 other => return Err(error_message(other)),
             }
         }
-        Ok(Some(section))
+        self.saved.sections.push(section);
+        Ok(())
     }
 }
