@@ -85,6 +85,42 @@ fn a_cluster_counts_each_replica_against_the_limits() {
     }
 }
 
+#[test]
+fn a_stream_counts_on_each_node_that_may_get_it_and_frees_bytes_only_where_it_is() {
+    let (large, reserving) = (save(json!({}), 800), save(json!({ "max_bytes": 2_000_000 }), 10));
+    let limit = "ringbolt { streams_file_bytes_max: 1000000 }";
+    let cluster = Cluster::start(3, &format!("{}\n{limit}", USER.replace("LIMITS", "enabled")));
+    let mut client = Nats::connect(cluster.node(0), "a");
+    for (stream, tag) in [("S", "t0"), ("OTHER", "t2")] {
+        create(&mut client, stream, json!({ "placement": { "tags": [tag] } }));
+        fill(&mut client, stream, 600);
+    }
+    let restore = |saved: &Store, flags: &str, code, words| {
+        assert_run(
+            cluster.node(0),
+            saved.0.path(),
+            &format!("restore all --replace-existing{flags}"),
+            code,
+            words,
+        );
+    };
+    restore(&large, "", 1, "max_file_store of server \"n2\" leaves");
+    restore(&reserving, "", 1, "reserves 2000000 bytes");
+    assert_eq!(messages(&mut client), 60);
+    restore(&large, " --placement-tag t0", 0, "messages: 80");
+}
+
+#[test]
+fn a_node_that_cannot_be_asked_for_its_room_stops_a_replacement() {
+    let saved = save(json!({}), 10);
+    let cluster = Cluster::start(3, &USER.replace("LIMITS", "{ max_streams: 1 }"));
+    let mut client = Nats::connect(cluster.node(0), "a");
+    create(&mut client, "S", json!({}));
+    assert_run(cluster.node(0), saved.0.path(), "restore all --replace-existing", 1, "by hand");
+    client.api("STREAM.DELETE.S", "");
+    assert_run(cluster.node(0), saved.0.path(), "restore all --replace-existing", 0, "messages: 1");
+}
+
 fn task_request(client: &mut Nats, verb: &str, headers: &[&str]) -> Value {
     client.subscribe("answers");
     await_some(verb, || {

@@ -1,22 +1,22 @@
 //! Predicts whether a backup fits, so that a restore does not delete streams and then fail.
 //!
 //! The rules are those of `engine::admission`, `engine::task_overrun` and the catalogue. Where the outcome
-//! depends on a placement that is not known yet, the restore goes ahead.
+//! depends on a placement or on compression, it assumes the worst.
 
 use super::file::{Reader, Section, size_of_message};
-use super::session::{Server, StreamKey, call};
-use crate::api::backup::{Answer, Capacity, Request};
+use super::session::{Server, call_api};
+use super::survey::{BY_HAND, Node, is_current_on, own_capacity, survey};
 use crate::base::task_protocol;
+use crate::config::metadata_records::satisfies;
 use crate::config::stream::Storage;
 use crate::machine::snapshot::Record;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// By kind of storage: its name in the API, and that of the server's limit.
 const KINDS: [(&str, &str); 2] = [("memory", "max_memory_store"), ("storage", "max_file_store")];
 /// The overrun is this fraction of the limit, or one message if that is more.
 const OVERRUN_DIVISOR: u64 = 4;
-const MEASUREMENT_WAITS_MAX: usize = 200;
 
 /// What one replica of a stream takes.
 #[derive(Clone, Copy)]
@@ -29,8 +29,21 @@ struct Footprint<'a> {
     peak_bytes: u64,
     /// The stream's `max_bytes`, or 0.
     reserved: u64,
-    /// Its files may be much smaller than `bytes`.
-    is_compressed: bool,
+    /// The info of a stream that exists, or null.
+    info: &'a Value,
+    /// The tags that the nodes of a restored stream need.
+    tags: &'a [String],
+}
+
+impl Footprint<'_> {
+    /// Whether the deletion of the stream is sure to free bytes on this node.
+    fn is_on(&self, Node { capacity, .. }: &Node) -> bool {
+        !capacity.is_clustered || is_current_on(&self.info["cluster"], &capacity.node)
+    }
+
+    fn may_come_to(&self, Node { capacity, tags, .. }: &Node) -> bool {
+        !capacity.is_clustered || capacity.limits[self.kind] != Some(0) && satisfies(tags, self.tags)
+    }
 }
 
 /// The sums for the streams under one limit.
@@ -88,14 +101,14 @@ impl Limit {
         let room = bytes.saturating_add(*overrun).saturating_sub(others);
         let unreserved = bytes.saturating_sub(self.reserved.saturating_sub(demand.freed_reservations));
         let problem = if demand.peak_bytes > room {
-            format!("the backup needs {} bytes, but {name} leaves {room}", demand.peak_bytes)
+            format!("the backup may need {} bytes, but {name} leaves {room}", demand.peak_bytes)
         } else if demand.reservations > unreserved {
             let reserved = demand.reservations;
             format!("the backup reserves {reserved} bytes with max_bytes, but {name} leaves {unreserved}")
         } else {
             return Ok(());
         };
-        let advice = format!("raise that limit of {bytes} bytes, or restore fewer streams");
+        let advice = format!("raise that limit of {bytes} bytes, or restore fewer streams; {BY_HAND}");
         Err(format!("{problem}; nothing was changed: {advice}"))
     }
 }
@@ -107,76 +120,44 @@ pub(super) fn check(
     sections: &[Section],
     replaced: &[(&Section, Value)],
 ) -> Result<(), String> {
-    let nodes = capacities(server, replaced)?;
-    let is_standalone = nodes.first().is_some_and(|(node, _)| !node.is_clustered);
+    let own = own_capacity(server)?;
     let deleted = replaced.iter().map(|(section, info)| existing(&section.account, info)).collect();
-    let restored = sections.iter().map(|section| saved(reader, section, is_standalone));
+    let restored = sections.iter().map(|section| saved(reader, section, !own.is_clustered));
     let change = Change { deleted, restored: restored.collect::<Result<_, _>>()? };
-    // A node that has not joined its cluster does not answer.
-    let payload_bytes_max = nodes.first().map_or(1 << 20, |(node, _)| node.payload_bytes_max);
     let mut overruns = [0; 2];
     for account in BTreeSet::from_iter(sections.iter().map(|section| &*section.account)) {
         let is_of_tasks = |one: &Section| one.account == account && one.name == task_protocol::STREAM;
+        let mut api = |call: &str| call_api(server, account, call, &json!({}));
         let has_tasks = sections.iter().any(is_of_tasks)
-            || api(server, account, &format!("STREAM.INFO.{}", task_protocol::STREAM))?["error"].is_null();
-        let info = api(server, account, "INFO")?;
+            || api(&format!("STREAM.INFO.{}", task_protocol::STREAM))?["error"].is_null();
+        let info = api("INFO")?;
         for (kind, growth) in overruns.iter_mut().enumerate() {
             *growth +=
-                check_account(&change, (account, &info), kind, has_tasks.then_some(payload_bytes_max))?;
+                check_account(&change, (account, &info), kind, has_tasks.then_some(own.payload_bytes_max))?;
         }
     }
-    for (node, stream) in &nodes {
+    survey(server, &own, sections, &|node| {
         (0..KINDS.len()).try_for_each(|kind| check_node(&change, node, kind, overruns[kind]))?;
-        if let Some(free) = free_disk_bytes(server, *stream)? {
-            check_disk(&change, node, free)?;
-        }
-    }
-    Ok(())
+        check_disk(&change, node)
+    })
 }
 
-fn api(server: &mut dyn Server, account: &str, call: &str) -> Result<Value, String> {
-    let answer = server.request(account, &format!("$JS.API.{call}"), b"")?;
-    serde_json::from_slice(&answer).map_err(|error| error.to_string())
-}
-
-/// The capacities of the nodes that can be asked: this one, and the leaders of the streams. Each comes with
-/// a stream whose requests reach that node.
-fn capacities<'a>(
-    server: &mut dyn Server,
-    replaced: &[(&'a Section, Value)],
-) -> Result<Vec<(Capacity, StreamKey<'a>)>, String> {
-    let streams = replaced.iter().map(|(one, _)| StreamKey { account: &one.account, name: &one.name });
-    let mut nodes = BTreeMap::new();
-    for stream in [StreamKey::default()].into_iter().chain(streams) {
-        if let Ok(Answer::Capacity(capacity)) = call(server, stream, Request::Capacity, &mut Vec::new())? {
-            nodes.insert(capacity.node.clone(), (capacity, stream));
-        }
-    }
-    Ok(nodes.into_values().collect())
-}
-
-/// `None` if the node cannot tell.
-fn free_disk_bytes(server: &mut dyn Server, stream: StreamKey<'_>) -> Result<Option<u64>, String> {
-    let mut buffer = Vec::new();
-    for request in std::iter::once(Request::MeasureDisk).chain([Request::FreeDisk; MEASUREMENT_WAITS_MAX]) {
-        match call(server, stream, request, &mut buffer)? {
-            Ok(Answer::Done) => {}
-            Ok(Answer::Busy) => server.back_off(),
-            Ok(Answer::FreeDisk(bytes)) => return Ok(bytes),
-            _ => break,
-        }
-    }
-    Ok(None)
-}
-
-fn existing<'a>(account: &'a str, info: &Value) -> Footprint<'a> {
+fn existing<'a>(account: &'a str, info: &'a Value) -> Footprint<'a> {
     let config = &info["config"];
     let storage = if config["storage"] == "memory" { Storage::Memory } else { Storage::File };
     let bytes = info["state"]["bytes"].as_u64().unwrap_or(0);
     let replicas = config["num_replicas"].as_u64().unwrap_or(1);
     let reserved = config["max_bytes"].as_u64().unwrap_or(0);
-    let is_compressed = is_compressed(config);
-    Footprint { account, kind: storage as usize, replicas, bytes, peak_bytes: bytes, reserved, is_compressed }
+    Footprint {
+        account,
+        kind: storage as usize,
+        replicas,
+        bytes,
+        peak_bytes: bytes,
+        reserved,
+        info,
+        tags: &[],
+    }
 }
 
 fn saved<'a>(
@@ -192,12 +173,8 @@ fn saved<'a>(
     };
     let replicas = if is_standalone { 1 } else { config.num_replicas.max(1) as u64 };
     let reserved = config.max_bytes.max(0) as u64;
-    let is_compressed = is_compressed(&config.to_json());
-    Ok(Footprint { account: &section.account, kind, replicas, bytes, peak_bytes, reserved, is_compressed })
-}
-
-fn is_compressed(config: &Value) -> bool {
-    config["compression"].as_str().is_some_and(|name| name != "none")
+    let (info, tags) = (&Value::Null, &config.placement.tags);
+    Ok(Footprint { account: &section.account, kind, replicas, bytes, peak_bytes, reserved, info, tags })
 }
 
 /// The size of a stream at the end of its restore, and its largest size before.
@@ -261,35 +238,40 @@ fn check_account(
     Ok(growth)
 }
 
-/// In a cluster, any deleted stream may free bytes on this node, and only a stream with a replica on every
-/// node is sure to take some.
-fn check_node(change: &Change<'_>, node: &Capacity, kind: usize, overrun_growth: i128) -> Result<(), String> {
-    let Some(bytes) = node.limits[kind] else { return Ok(()) };
-    let demand = change.demand(
-        |stream| u64::from(stream.kind == kind),
-        |stream| u64::from(stream.kind == kind && stream.replicas >= node.nodes as u64),
+/// A restored stream counts on every node that may get a replica of it.
+fn check_node(change: &Change<'_>, node: &Node, kind: usize, overrun_growth: i128) -> Result<(), String> {
+    let capacity = &node.capacity;
+    let Some(bytes) = capacity.limits[kind] else { return Ok(()) };
+    let mut demand = change.demand(
+        |stream| u64::from(stream.kind == kind && stream.is_on(node)),
+        |stream| u64::from(stream.kind == kind && stream.may_come_to(node)),
     );
-    // The growth is that of all nodes together, so a decrease need not be this node's.
-    let growth = if node.is_clustered { overrun_growth.max(0) } else { overrun_growth };
-    let overrun = u64::try_from(i128::from(node.overruns[kind]) + growth).unwrap_or(0);
-    let reserved = if node.is_clustered { 0 } else { node.reserved[kind].try_into().unwrap_or(u64::MAX) };
-    let name = format!("{} of server {:?}", KINDS[kind].1, node.node);
-    Limit { name, bytes, overrun, used: node.stored[kind], reserved }.check(&demand)
+    // The reservations are those of the whole cluster, and any that stays may be on this node.
+    let reserved = capacity.reserved[kind].try_into().unwrap_or(u64::MAX);
+    demand.freed_reservations =
+        change.demand(|stream| u64::from(stream.kind == kind), |_| 0).freed_reservations;
+    // The growth is that of all nodes together, so an increase need not be this node's.
+    let growth = if capacity.is_clustered { overrun_growth.min(0) } else { overrun_growth };
+    let overrun = u64::try_from(i128::from(capacity.overruns[kind]) + growth).unwrap_or(0);
+    let name = format!("{} of server {:?}", KINDS[kind].1, capacity.node);
+    Limit { name, bytes, overrun, used: capacity.stored[kind], reserved }.check(&demand)
 }
 
-/// Like [`check_node`], for the free space of its disk. A replicated memory stream has files too.
-fn check_disk(change: &Change<'_>, node: &Capacity, free: u64) -> Result<(), String> {
+/// Like [`check_node`], for the free space of its disk. A replicated memory stream has files too. The files
+/// of a compressed stream may have any size up to that of its messages.
+fn check_disk(change: &Change<'_>, node: &Node) -> Result<(), String> {
+    let Some(free) = node.free_disk_bytes else { return Ok(()) };
     let has_files = |stream: &Footprint<'_>| stream.kind == Storage::File as usize || stream.replicas > 1;
+    let is_compressed = |stream: &Footprint<'_>| stream.info["config"]["compression"] == "s2";
     let demand = change.demand(
-        |stream| u64::from(has_files(stream)),
-        |stream| {
-            u64::from(has_files(stream) && !stream.is_compressed && stream.replicas >= node.nodes as u64)
-        },
+        |stream| u64::from(has_files(stream) && stream.is_on(node) && !is_compressed(stream)),
+        |stream| u64::from(has_files(stream) && stream.may_come_to(node)),
     );
-    let (needed, room, name) = (demand.peak_bytes, free.saturating_add(demand.freed), &node.node);
+    let (needed, room, name) = (demand.peak_bytes, free.saturating_add(demand.freed), &node.capacity.node);
     if needed <= room {
         return Ok(());
     }
-    let problem = format!("the backup needs {needed} bytes, but the disk of server {name:?} leaves {room}");
-    Err(format!("{problem}; nothing was changed: free disk space, or restore fewer streams"))
+    let problem =
+        format!("the backup may need {needed} bytes, but the disk of server {name:?} leaves {room}");
+    Err(format!("{problem}; nothing was changed: free disk space, or restore fewer streams; {BY_HAND}"))
 }

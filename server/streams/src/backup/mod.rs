@@ -8,6 +8,7 @@ mod key;
 mod restore;
 mod save;
 mod session;
+mod survey;
 
 pub use crate::api::backup::Listed;
 pub use crate::machine::snapshot::BATCH_BYTES_MAX;

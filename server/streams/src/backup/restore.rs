@@ -3,6 +3,7 @@
 
 use super::file::{Reader, Section};
 use super::session::{Observer, Selection, Server, StreamKey, call, error_message};
+use super::survey::TRIAL_STREAM;
 use super::{capacity, damaged_tasks};
 use crate::api::backup::{Answer, FINISH, Request};
 use crate::base::error::{ACCOUNT_FULL, NO_LEADER, NO_STREAM, REPLICAS_NEED_CLUSTER};
@@ -30,8 +31,6 @@ const NAME_IN_USE: &str = "stream name already in use";
 
 /// The streams that exist as soon as a worker or a viewer has connected, besides those of durable groups.
 const IMPLICIT_STREAMS: [&str; 4] = ["TASKS", "TASK_OUTPUT", "TASK_SCHEDULES", "DEAD_LETTERS"];
-/// The empty stream that shows whether the server can place another.
-const TRIAL_STREAM: &str = "_ringbolt-restore-trial";
 /// How often a stream is deleted, if clients create it again before the restore does. They can if the
 /// metadata leader changes.
 const REPLACEMENTS_MAX: usize = 20;

@@ -3,6 +3,7 @@
 
 use crate::api::backup::{Answer, CALL, Request};
 use crate::base::frame;
+use serde_json::Value;
 use std::time::Duration;
 
 /// An administrator's connection. At most one may run a backup or restore on a server at a time.
@@ -81,6 +82,17 @@ pub(super) fn call<'a>(
     let subject = format!("{CALL}{}", stream.name);
     *buffer = server.request(stream.account, &subject, &frame::encode(&request))?;
     postcard::from_bytes(buffer).map_err(|_| error_message(Ok(Answer::Done)))
+}
+
+/// Makes a call of the JetStream API. The answer may be an error.
+pub(super) fn call_api(
+    server: &mut dyn Server,
+    account: &str,
+    call: &str,
+    body: &Value,
+) -> Result<Value, String> {
+    let answer = server.request(account, &format!("$JS.API.{call}"), body.to_string().as_bytes())?;
+    serde_json::from_slice(&answer).map_err(|error| error.to_string())
 }
 
 /// The error message for an answer other than the expected one.

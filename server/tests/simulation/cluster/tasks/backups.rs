@@ -413,3 +413,30 @@ fn a_backup_that_exceeds_the_free_disk_space_is_refused_before_any_stream_is_del
         assert_eq!(fleet.unfinished(), ["kept"]);
     }
 }
+
+#[test]
+fn a_backup_that_may_exceed_the_disk_of_any_node_replaces_nothing() {
+    for (nodes, compression) in [(1, "s2"), (3, "none")] {
+        for world in World::each(1) {
+            let mut fleet = Fleet::new(world, nodes);
+            fleet.api("STREAM.CREATE.S", &json!({ "name": "S", "compression": compression }));
+            (0..100).for_each(|_| _ = fleet.request("S", &[], &"x".repeat(30_000)));
+            let file = fleet.save(&mut |_| ()).expect("a backup");
+            fleet.api("STREAM.PURGE.S", &json!({ "keep": 1 }));
+            fleet.pass(5 * SECOND);
+            for host in 0..nodes {
+                let disk = fleet.site.disks.get_mut(&host).expect("a disk");
+                disk.capacity = Some(disk.used() + (2 << 20));
+                let error = fleet.restore(&file, &[], &replacing()).expect_err("the backup may not fit");
+                assert!(error.contains(&format!("disk of server \"n{host}\"")), "{error}");
+                assert!(error.contains("by hand"), "{error}");
+                assert_eq!(fleet.count_in("S"), 1);
+                fleet.site.disks.get_mut(&host).expect("a disk").capacity = None;
+                fleet.pass(5 * SECOND);
+            }
+            fleet.restore(&file, &[], &replacing()).expect("the backup fits");
+            assert_eq!(fleet.count_in("S"), 100);
+            assert_eq!(fleet.api("STREAM.NAMES", &json!({}))["streams"], json!(["S"]));
+        }
+    }
+}
