@@ -224,7 +224,7 @@ impl Bus {
             }
             Request::Acknowledged { id, has_outcome } => match self.sinks.ack_groups.finish(id) {
                 Some(task) if task.owes_outcome && !has_outcome => {
-                    task.result_address().inspect(|address| self.publish_block(address, b"", turn));
+                    task.result_address().inspect(|address| self.publish_empty_result(address, turn));
                 }
                 Some(_) => {}
                 None => {

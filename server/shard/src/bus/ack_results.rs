@@ -5,13 +5,12 @@ use super::tracing::recording::Rewritten;
 use crate::ack_groups::acks::AckSender;
 use crate::base::ids::{ConnectionId, PublisherId};
 use crate::base::reserved;
-use crate::budget::steps::{MEMBER_STEPS, RETAIN_STEPS, steps_of, steps_of_rules, steps_of_text};
-use crate::collections::slot_map::Key;
+use crate::budget::steps::{MEMBER_STEPS, steps_of, steps_of_rules, steps_of_text};
 use crate::event::turn::Turn;
 use crate::message::dead_letter_reason::DeadLetterReason;
 use crate::message::result_address::{NO_RESULT_HEADERS, ResultAddress, has_result_headers};
 use crate::message::retained::{Task, TaskId};
-use crate::message::{HeaderOptions, JOB_REFUSED, Message, Payload, Publication};
+use crate::message::{HeaderOptions, Message, Payload, Publication};
 use ringbolt_protocol::headers::{self, CLASS, DELIVERIES, ERROR, REASON};
 use ringbolt_protocol::subject::Subject;
 use ringbolt_streams::without_headers;
@@ -79,16 +78,10 @@ impl Bus {
         true
     }
 
-    /// Publishes a result of the server, which has no body.
     #[cold]
-    pub fn publish_block(&mut self, address: &ResultAddress, block: &[u8], turn: &mut Turn<'_>) {
-        let result = Publication {
-            publisher: PublisherId { shard: self.sinks.own, ..Publication::EMPTY.publisher },
-            header_bytes: block.len() as u32,
-            payload: Payload::Copied(block),
-            ..Publication::EMPTY
-        };
-        self.publish_result(address, &result, turn);
+    pub fn publish_empty_result(&mut self, address: &ResultAddress, turn: &mut Turn<'_>) {
+        let publisher = PublisherId { shard: self.sinks.own, ..Publication::EMPTY.publisher };
+        self.publish_result(address, &Publication { publisher, ..Publication::EMPTY }, turn);
     }
 
     /// Reports on the result subject of a job that it has become a dead letter.
@@ -104,37 +97,13 @@ impl Bus {
         ];
         let mut block = Vec::new();
         headers::with(b"", &lines, &mut block);
-        self.publish_block(&address, &block, turn);
-    }
-
-    /// Takes a message from another shard or server that nobody here has taken. If it is a request for an ack
-    /// group, and has no other receiver that may answer, it gets the status that its publisher's own shard
-    /// would have sent.
-    #[cold]
-    pub fn refuse_job(&mut self, subject: &[u8], job: &Publication<'_>, turn: &mut Turn<'_>) {
-        if job.reply.is_none() || job.header_options.confirm.is_some() || job.header_options.is_trace {
-            return;
-        }
-        let Some(namespace) = self.accounts.known_namespace(job.account) else { return };
-        let Some(id) = namespace.subjects.resolve_relaxed(subject) else { return };
-        if !self.leads_to_ack_group(job.account, id, turn) {
-            return;
-        }
-        let (subject, _, match_set) = self.accounts.namespace(job.account).match_set(id);
-        turn.charge(RETAIN_STEPS + match_set.peers.all().len());
-        let elsewhere = match_set.peers.all().iter().map(|peer| peer.group.as_deref());
-        let mut groups = match_set.groups.iter().map(|group| Some(&*group.name)).chain(elsewhere);
-        let Some(name) = groups.next().flatten().filter(|name| job.source().serves(name)) else { return };
-        if !(match_set.plain.is_empty() && match_set.remote.is_empty() && match_set.streams().is_empty())
-            || groups.any(|other| other != Some(name))
-        {
-            return;
-        }
-        let head = &Publication { payload: Payload::Copied(job.parts().0), ..*job };
-        let mut task = Task::of(&Message { subject, publication: head }, Key::NOTHING, turn.now);
-        task.owes_outcome = false;
-        let Some(address) = task.result_address() else { return };
-        self.publish_block(&address, &[JOB_REFUSED, b"\r\n"].concat(), turn);
+        let failure = Publication {
+            publisher: PublisherId { shard: self.sinks.own, ..Publication::EMPTY.publisher },
+            header_bytes: block.len() as u32,
+            payload: Payload::Copied(&block),
+            ..Publication::EMPTY
+        };
+        self.publish_result(&address, &failure, turn);
     }
 
     fn publish_result(&mut self, address: &ResultAddress, result: &Publication<'_>, turn: &mut Turn<'_>) {

@@ -389,23 +389,23 @@ impl FanOut<'_> {
         message.forward(self, shard, Some(&group.name), turn)
     }
 
-    /// Delivers a queue group message for which another shard chose this one. Returns whether it was taken.
+    /// Delivers a queue group message for which another shard chose this one.
     pub fn chosen(
         &mut self,
         (match_set, group): (&MatchSet, &GroupMatch),
         message: &impl Deliverable,
         turn: &mut Turn<'_>,
-    ) -> bool {
+    ) {
         let late = message.published().is_some_and(|message| {
             message.publication.header_bytes > 0 && self.drops_expired_for(group, message, turn)
         });
-        if late {
-            return true;
+        if !late {
+            let members = group.local.len() as u32;
+            let choice = if members > 0 { turn.random.below(members) } else { 0 };
+            if self.local_member(group, choice, message, turn).is_none() {
+                self.pass_on((match_set, group), message, turn);
+            }
         }
-        let members = group.local.len() as u32;
-        let choice = if members > 0 { turn.random.below(members) } else { 0 };
-        let taken = self.local_member(group, choice, message, turn);
-        taken.unwrap_or_else(|| self.pass_on((match_set, group), message, turn))
     }
 
     /// Counts and drops an expired message, unless an ack group will dead-letter it.

@@ -285,9 +285,7 @@ fn deliver_to_groups(
             (Some(group), Audience::Everyone(_)) => {
                 fan_out.member((match_set, group), message, turn);
             }
-            (Some(group), Audience::FromShard { .. }) => {
-                _ = fan_out.chosen((match_set, group), message, turn)
-            }
+            (Some(group), Audience::FromShard { .. }) => fan_out.chosen((match_set, group), message, turn),
             (None, Audience::Everyone(_) | Audience::FromShard { .. })
                 if fan_out.sinks.keep_in_transit(match_set.peers.of(Some(name)), message, turn) => {}
             (None, _) | (_, Audience::Nobody) => turn.counters.add(Counter::DropsNoQueueMember, 1),

@@ -15,7 +15,7 @@ use crate::budget::steps::{MEMBER_STEPS, steps_of};
 use crate::cluster::link::{Link, RESERVED_GROUPS};
 use crate::event::turn::Turn;
 use crate::message::source::Source;
-use crate::message::{HeaderOptions, Message, Publication};
+use crate::message::{Message, Publication};
 use crate::metrics::Counter;
 use crate::router::{GroupMatch, MatchSet, PeerInterest, Target};
 use ringbolt_protocol::nats::link::split_delivery_reply;
@@ -182,13 +182,6 @@ impl Bus {
         let foreign = match_set.foreign || self.sinks.delivery.is_foreign(publication.reply);
         let mut fan_out = FanOut { sinks: &mut self.sinks, subject_hash, hops: 0, foreign };
         let message = &Message { publication, ..*message };
-        if !fan_out.search(search, match_set, (message, message), turn) {
-            let header_options = &HeaderOptions { source: None, ..*publication.header_options };
-            self.refuse_job(
-                message.subject.as_bytes(),
-                &Publication { header_options, ..*publication },
-                turn,
-            );
-        }
+        fan_out.search(search, match_set, (message, message), turn);
     }
 }

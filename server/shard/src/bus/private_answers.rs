@@ -126,12 +126,7 @@ impl Bus {
     }
 
     /// Whether a message to this subject may enter an ack group that keeps it in memory, on any server.
-    pub(super) fn leads_to_ack_group(
-        &mut self,
-        account: AccountId,
-        subject: SubjectId,
-        turn: &mut Turn<'_>,
-    ) -> bool {
+    fn leads_to_ack_group(&mut self, account: AccountId, subject: SubjectId, turn: &mut Turn<'_>) -> bool {
         let (_, _, match_set) = self.accounts.namespace(account).match_set(subject);
         let ack_groups = &self.sinks.ack_groups;
         // The capacity of a leaf node is known only to its own hub.

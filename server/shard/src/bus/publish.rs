@@ -259,7 +259,6 @@ impl Bus {
     #[inline(always)]
     pub fn publish_from_shard(&mut self, publish: MeshPublish<'_>, now: bool, turn: &mut Turn<'_>) -> bool {
         let MeshPublish { subject, mut publication, mut way } = publish;
-        let text = subject;
         let (payload, read);
         if publication.header_bytes > 0 {
             payload = publication.payload;
@@ -313,8 +312,7 @@ impl Bus {
         let Some(name) = way.group() else { return false };
         turn.charge(match_set.search_steps());
         match match_set.group(name) {
-            Some(group) if fan_out.chosen((match_set, group), &message, turn) => {}
-            Some(_) => self.refuse_job(text, &publication, turn),
+            Some(group) => fan_out.chosen((match_set, group), &message, turn),
             None if self.sinks.keep_in_transit(match_set.peers.of(Some(name)), &message, turn) => {}
             None => turn.count_drops(Counter::DropsNoQueueMember, 1, &message),
         }

@@ -9,7 +9,7 @@ use crate::budget::memory_accounting::{MemoryAccounting, MemoryKind};
 use crate::budget::step_check;
 use crate::budget::steps::DEADLINE_STEPS;
 use crate::event::turn::Turn;
-use crate::message::{JOB_REFUSED, Message};
+use crate::message::Message;
 use crate::metrics::Counter;
 use crate::router::Target;
 use std::hash::BuildHasher;
@@ -113,8 +113,6 @@ impl Delivery {
         let pool = &mut self.pool;
         let written = if subscription.is_native() {
             write_native::write_frame(receiver, subscription, message, pool.segment_bytes, pool)
-        } else if !receiver.headers && publication.parts().0.starts_with(JOB_REFUSED) {
-            return false;
         } else {
             write_nats::write_line(receiver, subscription, message, pool.segment_bytes, pool)
         };

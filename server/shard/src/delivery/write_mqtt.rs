@@ -10,7 +10,7 @@ use crate::base::lanes::Lane;
 use crate::budget::steps::{steps_of, steps_of_text};
 use crate::event::turn::Turn;
 use crate::limits::SlowConsumerPolicy;
-use crate::message::{HeaderOptions, JOB_REFUSED, Message, Payload};
+use crate::message::{HeaderOptions, Message, Payload};
 use crate::metrics::Counter;
 use crate::monitoring::incidents::SlowConsumerCause;
 use crate::router::Target;
@@ -133,9 +133,6 @@ impl Delivery {
         }
         let mut headers = DeliveryHeaders::default();
         if header_bytes > 0 {
-            if whole.bytes().starts_with(JOB_REFUSED) {
-                return false;
-            }
             turn.charge(2 * steps_of_text(header_bytes));
             headers = DeliveryHeaders::read(&whole.bytes()[..header_bytes]);
         }

@@ -26,9 +26,6 @@ use std::borrow::Cow;
 pub const TRACE_DESTINATION: &str = "Nats-Trace-Dest";
 /// The trace destination with which servers mark a message that must not be traced further.
 pub const TRACE_DISABLED: &[u8] = b"trace disabled";
-/// The first line of the answer to a request that an ack group has refused. Clients that cannot see a status
-/// do not get it, because they would take it for an empty result.
-pub const JOB_REFUSED: &[u8] = b"NATS/1.0 503 Job Refused\r\n";
 
 /// The header block, if any, followed by the body.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

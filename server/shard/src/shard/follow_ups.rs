@@ -87,7 +87,7 @@ impl ShardState {
                 self.bus.sinks.mesh.push(publisher.shard, &record, turn);
             }
             FollowUp::DeadLetter(reason, task) => self.bus.dead_letter(reason, task, turn),
-            FollowUp::EmptyResult(address) => self.bus.publish_block(&address, b"", turn),
+            FollowUp::EmptyResult(address) => self.bus.publish_empty_result(&address, turn),
             FollowUp::Breaker(change) => self.report_breaker(&change, turn),
             FollowUp::Answer(answer) => self.answer(&answer, turn),
             FollowUp::Gathered(gathered) => self.bus.send_gather_end(&gathered, turn),

@@ -441,7 +441,7 @@ impl ShardHost<'_, '_> {
                     message.across_servers(fan_out, match_set, (&Source::LOCAL, None), turn);
                 }
                 (Some(group), Scope::AllShards) => _ = fan_out.member((match_set, group), message, turn),
-                (Some(group), Scope::ThisShard) => _ = fan_out.chosen((match_set, group), message, turn),
+                (Some(group), Scope::ThisShard) => fan_out.chosen((match_set, group), message, turn),
                 (None, _) => turn.counters.add(Counter::DropsNoQueueMember, 1),
             }
             return;

@@ -2,7 +2,7 @@
 
 use super::layouts::Layout;
 use super::world::{MILLISECOND, Message, SECOND, World, hub, leaf, member, publish};
-use ringbolt_server::sim::cluster::{CLIENT_PORT, Host, ROUTE_PORT, Socket};
+use ringbolt_server::sim::cluster::{Host, ROUTE_PORT, Socket};
 use ringbolt_shard::cluster::LinkSettings;
 use ringbolt_shard::metrics::Counter;
 use std::collections::{BTreeMap, BTreeSet};
@@ -332,37 +332,4 @@ fn no_job_waits_beside_a_free_slot_and_none_is_lost_through_joins_leaves_and_cut
         hand_overs += hosts.map(|host| run.world.count(host, Counter::WorkHandOvers)).sum::<u64>();
     }
     assert!(hand_overs > 0 || World::each(8).count() == 1, "no job was handed over");
-}
-
-#[test]
-fn a_request_that_a_full_group_refuses_fails_at_once() {
-    for (mut world, layout) in Layout::each(8) {
-        layout.start(&mut world);
-        layout.client(&mut world, "", "SUB jobs w;ack;prefetch=1;pending=1;wait=10m 1\r\n");
-        world.run(SECOND);
-        layout.client(&mut world, "", &jobs(0..2, ""));
-        let mut ask = |options: &str, header: &str, others: &str| {
-            let other = layout.client(&mut world, "", others);
-            let host = world.below(layout.hosts()) as Host;
-            let caller = world.connect(host, CLIENT_PORT);
-            world.say(caller, &format!("CONNECT {{\"verbose\":false{options}}}\r\nSUB answer 1\r\n"));
-            world.run(SECOND);
-            world.say(caller, &publish("jobs answer", header, ""));
-            world.run(10 * MILLISECOND);
-            let answers = world.messages(caller);
-            [caller, other].into_iter().for_each(|client| world.close(client));
-            Vec::from_iter(answers.iter().map(|answer| answer.headers.starts_with("NATS/1.0 503")))
-        };
-        let options = r#","headers":true,"no_responders":true"#;
-        for header in ["", "Ringbolt-Result: outcome", "Ringbolt-Correlation-Id: 7", "Nats-Trace-Dest: trace"]
-        {
-            assert_eq!(ask(options, header, ""), [true], "{layout:?} {header}");
-        }
-        // This client would take the status for an empty result.
-        assert_eq!(ask("", "", ""), [false; 0], "{layout:?}");
-        // Another receiver may still answer.
-        for others in ["SUB jobs 1\r\n", "SUB jobs others 1\r\n"] {
-            assert_eq!(ask(options, "", others), [false; 0], "{layout:?} {others}");
-        }
-    }
 }

@@ -213,7 +213,7 @@ impl Bus {
             return fan_out.sinks.check_reader(client.slot, publication.account, subject);
         }
         match way.and_then(|way| way.group()).map(|name| match_set.group(name)) {
-            Some(Some(group)) => _ = fan_out.chosen((match_set, group), message, turn),
+            Some(Some(group)) => fan_out.chosen((match_set, group), message, turn),
             Some(None) => turn.counters.add(Counter::DropsNoQueueMember, 1),
             None if subject.starts_with(GROUPS) => {
                 let name = str::from_utf8(source.queues).unwrap_or_default();

@@ -248,8 +248,6 @@ impl Bus {
             let taken = self.traced_fan_out(&publication, (None, Some(way)), &recording, turn);
             if taken.is_none() && !ticket.is_only {
                 self.defer(publish, turn);
-            } else if taken == Some(false) && way.group().is_some() {
-                self.refuse_job(text, &publication, turn);
             }
         }
         recording.finish(turn);
@@ -302,7 +300,7 @@ impl Bus {
                 taken |= traced.store(fan_out, match_set, turn);
                 taken |= fan_out.groups_and_peers(match_set, traced, &message, turn);
             }
-            Some(Some(Some(group))) => taken |= fan_out.chosen((match_set, group), traced, turn),
+            Some(Some(Some(group))) => fan_out.chosen((match_set, group), traced, turn),
             Some(Some(None)) => turn.counters.add(Counter::DropsNoQueueMember, 1),
             Some(None) => {}
         }

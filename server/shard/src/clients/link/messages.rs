@@ -138,9 +138,7 @@ impl LinkClient {
             publish_unusual(self, link, head, publication, bus, turn);
             return 0;
         }
-        if !bus.publish(publication, turn) && reply.is_some() {
-            bus.refuse_job(head.subject, publication, turn);
-        }
+        bus.publish(publication, turn);
         if reply.is_some() || !head.queues.is_empty() || rest.is_empty() {
             return 0;
         }
@@ -434,11 +432,9 @@ fn publish_unusual(
     let sent = &whole[..head.header_bytes];
     let translated = link.is_leaf().then(|| bus.translate_marks(link, sent, message, turn)).flatten();
     let publication = &translated.as_ref().map_or(*publication, |copy| copy.of(publication));
-    let taken = match bus.observes(publication) {
-        true => bus.publish_observed(publication, None, turn),
-        false => bus.publish(publication, turn),
-    };
-    if !taken {
-        bus.refuse_job(head.subject, publication, turn);
+    if bus.observes(publication) {
+        bus.publish_observed(publication, None, turn);
+    } else {
+        bus.publish(publication, turn);
     }
 }
