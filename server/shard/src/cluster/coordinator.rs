@@ -445,6 +445,7 @@ impl Coordinator {
         for Member { peer, .. } in self.members.values() {
             add(peer, peer.endpoint.clone().map(|endpoint| Url { endpoint, ..routes.login.clone() }));
         }
+        nodes.is_whole = nodes.have_all_routes_answered && self.members.len() + 1 >= routes.expected_nodes;
         nodes.have_all_routes_answered &= nodes.addresses.len() + 1 >= routes.expected_nodes;
         nodes.has_only_own_routes =
             nodes.have_all_routes_answered && self.members.is_empty() && !routes.urls.is_empty();

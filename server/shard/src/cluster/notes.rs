@@ -215,6 +215,8 @@ pub struct Nodes {
     pub addresses: BTreeMap<NodeId, NodeAddress>,
     /// Every configured route has led to a server.
     pub have_all_routes_answered: bool,
+    /// The same, but the expected nodes need not have streams.
+    pub is_whole: bool,
     /// A route leads to a nats-server with JetStream.
     pub has_jetstream_peer: bool,
     /// There are configured routes, all lead to this server, and no other server has dialled it.

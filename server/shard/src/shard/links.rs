@@ -273,8 +273,7 @@ impl ShardState {
             Order::View(view) => self.change_view(view, turn),
             Order::Nodes(nodes) => {
                 self.have_all_routes_answered = nodes.have_all_routes_answered;
-                self.bus.mqtt.peers.knows_cluster =
-                    nodes.have_all_routes_answered || !nodes.addresses.is_empty();
+                self.bus.mqtt.peers.knows_cluster = nodes.is_whole || !nodes.addresses.is_empty();
                 if self.bus.sinks.links.channels.node.is_some() {
                     self.change_nodes(&nodes, turn);
                 }

@@ -182,8 +182,8 @@ pub fn consumer_creation(group: &str, pattern: &str, options: &AckOptions) -> Ca
 /// starts an update, if the member asks for one.
 fn compare(join: &DurableJoin, info: StreamInfo, setup: &mut Setup<'_>) -> Next {
     let (name, pending_max) = (base_name(&join.group), join.options.pending_max);
-    if group_options::lacks_order(join) {
-        return Err("the group exists with another order: use a new name, or delete its stream".to_owned());
+    if !join.options.updates && group_options::lacks_order(join) {
+        return Err("the group exists with another order: subscribe once with ';update'".to_owned());
     }
     if join.options.declares && !join.options.updates {
         return Ok(None);

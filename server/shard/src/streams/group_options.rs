@@ -32,7 +32,7 @@ fn read(config: &ConsumerConfig) -> GroupOptions {
     GroupOptions::read(|key| config.metadata.get(key).map(String::as_str)).unwrap_or_default()
 }
 
-/// Whether the member relies on an order that its group does not keep. No update can add one.
+/// Whether the member relies on an order that its group does not keep.
 pub fn lacks_order(join: &DurableJoin) -> bool {
     join.options.ordered_by.is_some() && join.options.ordered_by != read(&join.found).ordered_by
 }

@@ -95,7 +95,7 @@ pub(super) fn is_current_on(cluster: &Value, node: &str) -> bool {
         || followers.any(|replica| replica["name"] == node && replica["current"] == true)
 }
 
-/// The tags of each, by its name.
+/// The tags of each, by its name. A node with a failed store gets no replicas, so it does not count.
 fn reachable_members(
     server: &mut dyn Server,
     account: &str,
@@ -103,7 +103,12 @@ fn reachable_members(
     let status = server.request(account, "$CLUSTER.STATUS", b"")?;
     let status: Value = serde_json::from_slice(&status).unwrap_or_default();
     let Some(nodes) = status["nodes"].as_array() else { return Ok(None) };
-    let members = nodes.iter().filter(|node| node["reachable"] == true && node["removed"] == false);
+    let has_failed = |node: &Value| {
+        node["problems"].as_array().into_iter().flatten().any(|problem| problem["name"] == "disk_failed")
+    };
+    let members = nodes
+        .iter()
+        .filter(|node| node["reachable"] == true && node["removed"] == false && !has_failed(node));
     Ok(members.map(|node| serde_json::from_value(json!([node["name"], node["tags"]])).ok()).collect())
 }
 

@@ -179,6 +179,10 @@ fn a_member_that_asks_for_another_order_than_its_group_has_is_refused() {
             site.run(SECOND);
             assert!(site.text(member).contains("the group exists with another order"), "{options}");
         }
+        for options in ["ordered=subject;update", "ordered=subject"] {
+            let member = site.join(options);
+            assert!(!site.text(member).contains("-ERR"), "{options}");
+        }
     }
 }
 

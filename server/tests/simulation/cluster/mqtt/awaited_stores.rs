@@ -138,7 +138,9 @@ fn members_without_streams_wait_for_the_routes_that_have_not_answered() {
         }
         site.hosts().iter().for_each(|&host| world.kill(host));
         for host in [3, 4] {
-            world.start(host, &member(host, "c", &[0, 1, 2, 3, 4]));
+            let mut settings = member(host, "c", &[0, 1, 2, 3, 4]);
+            settings.routes.as_mut().expect("a member").expected_nodes = 5;
+            world.start(host, &settings);
         }
         world.run(10 * SECOND);
         let mut device = Device::connect_to(world, 3, v5(""));
