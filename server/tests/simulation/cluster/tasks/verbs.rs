@@ -30,7 +30,7 @@ const REFUSALS: &[(&str, &[&str], u16)] = &[
     ("submit.c", &["Task-Parent: none", "Task-Parent-Capability: c"], 404),
     ("submit.c", &["Task-Parent: done", "Task-Parent-Capability: other"], 404),
     ("submit.c", &["Task-Parent: done", "Task-Parent-Capability: c"], 412),
-    ("submit.c", &["Task-Id: done", "Task-Parent: done", "Task-Parent-Capability: c"], 412),
+    ("submit.c", &["Task-Id: done", "Task-Parent: done", "Task-Parent-Capability: c"], 422),
     ("submit.c", &["Task-Timeout: 5"], 400),
     ("submit.c", &["Task-Wait: 1s"], 400),
     ("submit.c", &["Task-Canceled: true"], 400),

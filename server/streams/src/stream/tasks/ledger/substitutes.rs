@@ -1,5 +1,4 @@
-//! Gives a child another id if a task outside its family has its own, and a scheduled task if one of another
-//! capability has.
+//! Gives a child or a scheduled task another id if a task of another capability has its own.
 //!
 //! Ids are unique per account, and anyone can predict these two kinds. So a user with the right to submit to
 //! one capability could otherwise stop the schedules and the parents of all others.
@@ -46,11 +45,7 @@ impl Ledger {
         let holder = ready!(submission_of(&request.id, site.machine));
         let is_sibling = !request.parent.is_empty() && holder.parent == request.parent;
         let is_foreign = !holder.capability.is_empty() && holder.capability != request.capability;
-        // Only the record `submitted` names the parent. Without it, the holder may be this very child.
-        let is_stranger = !request.parent.is_empty()
-            && holder.damage.is_none()
-            && ready!(site.machine.task_record(&request.id, SUBMITTED)).is_some();
-        Poll::Ready(((is_foreign || is_stranger) && !is_sibling).then_some(id))
+        Poll::Ready((is_foreign && !is_sibling).then_some(id))
     }
 }
 

@@ -1,4 +1,4 @@
-//! A task cannot block another's children, or the schedules of another capability, by taking their ids.
+//! A task of one capability cannot block the schedules or the children of another by taking their ids.
 
 use super::operations::{CHILD, RUN, start_run};
 use super::support::{ask, json_of, status};
@@ -32,16 +32,14 @@ fn a_time_of_a_schedule_gets_its_task_although_its_id_is_taken() {
 fn a_child_whose_id_is_taken_gets_one_other_id_however_often_it_is_spawned() {
     for mut site in Site::each(&[Hop::Shard, Hop::Route], |_| ()) {
         let own = &RUN.replace("RUN", &start_run(&mut site, ADMIN));
-        let long = &*"x".repeat(200);
-        let holders = [("one-1-name", "other"), (long, "other"), ("one-1-same", "echo")];
-        for (index, (id, holder)) in holders.into_iter().enumerate() {
+        for (index, id) in ["one-1-name", &"x".repeat(200)].into_iter().enumerate() {
             let named = &format!("Task-Id: {id}");
             let spawn = |site: &mut Site| ask(site, ADMIN, "submit.echo", &format!("{named}\r\n{CHILD}"));
-            ask(&mut site, ADMIN, &format!("submit.{holder}"), named);
+            ask(&mut site, ADMIN, "submit.other", named);
             ask(&mut site, ADMIN, "submit.third", &format!("{named}\r\n{CHILD}"));
             let first = spawn(&mut site);
             assert_eq!((status(&first), first.header("Task-Existed")), (200, None), "{first:?}");
-            ask(&mut site, ADMIN, &format!("cancel.{holder}"), named);
+            ask(&mut site, ADMIN, "cancel.other", named);
             let second = spawn(&mut site);
             site.call(ADMIN, "$JS.API.STREAM.PURGE.TASKS", &format!(r#"{{"filter":"$TASK.state.{id}.>"}}"#));
             for again in [second, spawn(&mut site)] {
