@@ -32,7 +32,7 @@ impl RemovedRecords {
         match split_record(subject) {
             Some((_, SUBMITTED)) => self.queue.push_back(Removed::Submission(sequence)),
             Some((id, FINAL | FIRST_RUN | CURRENT_STEP)) if !is_by_ledger => {
-                self.queue.push_back(Removed::State(id.into()))
+                self.queue.push_back(Removed::State(id.into()));
             }
             _ => {}
         }
