@@ -151,9 +151,10 @@ fn skipped_notes(rows: &[String]) -> Vec<String> {
 /// Writes every run and the comparison beside their page.
 pub(super) fn write(page: &Path, sides: &[Side], comparisons: &[Comparison]) -> io::Result<()> {
     for (letter, side) in ('a'..).zip(sides) {
-        for (round, run) in (1..).zip(side.all_runs()) {
-            output::write_all(&page.with_file_name(format!("{letter}{round}")), run)?;
-        }
+        let mut folders = (1..).map(|round| page.with_file_name(format!("{letter}{round}")));
+        side.all_runs().zip(&mut folders).try_for_each(|(run, folder)| output::write_all(&folder, run))?;
+        // The further rounds of an earlier comparison would pass for those of this one.
+        folders.take_while(|folder| folder.join("run.json").exists()).try_for_each(fs::remove_dir_all)?;
     }
     write_json(&page.with_file_name("comparison.json"), &comparisons)?;
     fs::write(page, compare::page(sides, comparisons))

@@ -97,6 +97,9 @@ fn what_differs_between_hosts_and_workloads_is_said() {
 fn ab_runs_both_sides_in_turns_and_writes_every_round() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let out = folder.path().to_str().expect("UTF-8");
+    let earlier = folder.path().join("b3");
+    std::fs::create_dir(&earlier).expect("a directory");
+    std::fs::write(earlier.join("run.json"), "").expect("it is written");
     let arguments = ["ab", "--a=--wait balanced", "--b=--wait efficient", "--rounds", "2", "-r", "2k"];
     let more = ["-d", "100ms", "--warm-up", "100ms", "--quiet", "-o", out];
     let finished = loadgen(&[&arguments[..], &more, &WHATEVER_RATE].concat());
@@ -107,6 +110,7 @@ fn ab_runs_both_sides_in_turns_and_writes_every_round() {
     {
         assert!(folder.path().join(file).exists(), "{file}");
     }
+    assert!(!earlier.exists(), "a round of an earlier comparison is left");
     let saved = std::fs::read(folder.path().join("comparison.json")).expect("the comparison");
     let saved: serde_json::Value = serde_json::from_slice(&saved).expect("JSON");
     assert_eq!(finished.stdout.trim_start().lines().next(), saved[0]["verdict"]["sentence"].as_str());
