@@ -2,9 +2,6 @@
 //!
 //! The gate computes nothing of its own. It passes only what the row's interval vouches for, and only for
 //! complete, correct runs of one workload: a server that drops its slowest messages has the best latency.
-//!
-//! A change that the generator has caused is inconclusive, and so is a side of which up to half the runs have
-//! only missed their rate.
 
 use super::comparison::Comparison;
 use super::row::{Outcome, Row};

@@ -5,8 +5,7 @@
 //!
 //! The verdict names the first of these that applies: worse reliability, a worse measure, a better one, a
 //! change that the generator has caused, or a bound on the median's change. Reliability is worse with over
-//! twice as many faulty messages, or with mostly failed runs against none. A clear change has 99.8 %
-//! confidence and is above 5 %.
+//! twice as many faulty messages, or with mostly failed runs against none.
 
 use super::metric::{CPU, Finding, MEDIAN, RATE};
 use super::row::{Outcome, Row, Typical};

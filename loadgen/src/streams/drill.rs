@@ -4,8 +4,7 @@
 //! which drops late answers, and asks each stream where it ends. That also shows the loss that matters most:
 //! a message that was acknowledged and is gone.
 //!
-//! An outage begins at the last right answer. Its `lost` counts unacknowledged publishes, unanswered gets,
-//! and what a replaced consumer that follows a publisher has skipped.
+//! An outage begins at the last right answer.
 
 use crate::client::{Client, DRILL_PATIENCE, Endpoint, REFUSED};
 use crate::interrupts;

@@ -62,7 +62,9 @@ export class Server {
     rmSync(ports, { force: true });
     const listeners = [`--nats=${this.nats}`, `--native=${this.native}`, "--admin=127.0.0.1:0"];
     const shards = flags.includes("--shards=1") ? [] : ["--shards=2"];
-    const args = [...shards, "--wait=efficient", "--ports-file=ports", ...listeners, ...flags];
+    // Tests run side by side, so their servers must not spin. The benchmark's servers have their own cores.
+    const wait = this.cores ? [] : ["--wait=efficient"];
+    const args = [...shards, ...wait, "--ports-file=ports", ...listeners, ...flags];
     const path = setting("RINGBOLT_SERVER_PROGRAM");
     const program = this.cores
       ? new Program(this.scope, "taskset", ["-c", this.cores.join(), path, ...args], this.directory)
