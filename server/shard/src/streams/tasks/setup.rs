@@ -167,8 +167,10 @@ impl Setup {
 
     /// Starts again after a failure that may pass, or ends with it if the time is up.
     pub fn repeat(&mut self, failure: Failure, now: Nanos) {
-        self.must_pause = now.since(self.since) < PATIENCE_NANOS;
-        self.stage = if self.must_pause { Stage::LookAtRecords } else { Stage::Failed(failure) };
+        let has_time = now.since(self.since) < PATIENCE_NANOS;
+        // An account's first submission fails only for lack of `TASKS`, and waiting does not cure that.
+        self.must_pause = has_time && self.has_reached_queue();
+        self.stage = if has_time { Stage::LookAtRecords } else { Stage::Failed(failure) };
     }
 
     /// Whether `TASKS` is found, and the queue comes next.
