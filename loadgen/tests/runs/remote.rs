@@ -272,8 +272,9 @@ fn a_started_server_admits_only_its_generator() {
         command().get_program().display()
     );
     let wait = "until grep -qs nats tmp/*/ports; do sleep 0.01; done";
-    let server =
-        format!("({wait}; {stranger} >refusal 2>&1) &\nexec '{}' \"$@\"", server_program().display());
+    // Without root, a warning precedes the refusal, so the file appears only when it is complete.
+    let attempt = format!("{wait}; {stranger} >printed 2>&1; mv printed refusal");
+    let server = format!("({attempt}) &\nexec '{}' \"$@\"", server_program().display());
     hosts.server.script("server", &server);
     let mut generator = command();
     generator.args("--server-via ./ssh -r 100 -d 1m".split(' ')).current_dir(hosts.generator.path());
