@@ -1,7 +1,8 @@
 //! Finds the children whose failure has ended an attempt. A retry of their parent repeats only those.
 //!
 //! An [`Error`] has no room for a task's id, and `?` keeps only its text. So a job remembers the text of each
-//! child's error that its handler has received. Among equal texts, the latest counts.
+//! child's error that its handler has received. A text that several children share names none of them,
+//! because the handler may have made up for any one, whose work must not be done after all.
 
 use super::names;
 use crate::client::lock;
@@ -32,8 +33,8 @@ pub enum Cause {
 /// What a handler has learned about the failures of its children.
 #[derive(Default, Debug)]
 pub struct Received {
-    /// By an error's text: the child's id, and the count of unrelated errors at that time.
-    errors: BTreeMap<String, (String, u64)>,
+    /// By an error's text: the child's id unless several share it, and the count of unrelated errors.
+    errors: BTreeMap<String, (Option<String>, u64)>,
     /// The failed children in the last list.
     failed: Vec<String>,
 }
@@ -52,10 +53,13 @@ impl Witness {
         if let Err(error @ (Error::TaskFailed { .. } | Error::TaskCanceled)) = &outcome {
             let text = error.to_string();
             let count = unrelated(&text);
-            match &self.0 {
-                Some(own) => drop(lock(own).errors.insert(text, (id.to_owned(), count.load(Relaxed)))),
-                None => drop(count.fetch_add(1, Relaxed)),
-            }
+            let Some(own) = &self.0 else {
+                count.fetch_add(1, Relaxed);
+                return outcome;
+            };
+            let errors = &mut lock(own).errors;
+            let is_unique = errors.get(&text).is_none_or(|(earlier, _)| earlier.as_deref() == Some(id));
+            errors.insert(text, (is_unique.then(|| id.to_owned()), count.load(Relaxed)));
         }
         outcome
     }
@@ -67,20 +71,23 @@ impl Witness {
         }
     }
 
-    /// The children behind a failure, as far as they fit into the header.
-    pub fn resolve(&self, reason: &str, cause: &Cause) -> Cause {
+    /// The children behind a failure, as far as they fit into the header, and whether one is left in doubt.
+    pub fn resolve(&self, reason: &str, cause: &Cause) -> (Cause, bool) {
         let none = Mutex::default();
         let received = lock(self.0.as_deref().unwrap_or(&none));
+        let mut is_in_doubt = false;
         let child_of = |text: &str| {
             let (id, count) = received.errors.get(text)?;
-            (*count == unrelated(text).load(Relaxed)).then_some(id)
+            let id = id.as_ref().filter(|_| *count == unrelated(text).load(Relaxed));
+            is_in_doubt |= id.is_none();
+            id
         };
         let ids: BTreeSet<&String> = match cause {
             Cause::Sources(texts) => {
                 texts.iter().map(String::as_str).chain([reason]).filter_map(child_of).collect()
             }
             Cause::Children(ids) => ids.iter().filter(|id| !id.is_empty()).collect(),
-            Cause::LastWait => return Cause::LastWait,
+            Cause::LastWait => return (Cause::LastWait, false),
         };
         let mut bytes = 0;
         let fits = |id: &&&String| {
@@ -89,7 +96,8 @@ impl Witness {
         };
         let fitting = Vec::from_iter(ids.iter().take_while(fits).map(|&id| id.clone()));
         let has_all = !received.failed.is_empty() && received.failed.iter().all(|id| ids.contains(id));
-        if fitting.len() < ids.len() && has_all { Cause::LastWait } else { Cause::Children(fitting) }
+        let is_last_wait = fitting.len() < ids.len() && has_all;
+        (if is_last_wait { Cause::LastWait } else { Cause::Children(fitting) }, is_in_doubt)
     }
 }
 

@@ -14,6 +14,8 @@ use std::time::Duration;
 const DETAIL_BYTES_MAX: usize = 8192;
 const PAUSE_MAX: Duration = Duration::from_secs(86_400);
 const OMISSION: &str = "\n[...]\n";
+const DOUBT: &str = "Several tasks have failed with this error, so a retry of this task repeats none of them. \
+                     Retry the child by its id, or name it with Failure::caused_by.";
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
 /// Why an attempt has no result. Any error converts to a failure that is retried. Its detail is then the
@@ -24,8 +26,8 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 /// those of [`caused_by`](Self::caused_by).
 ///
 /// An error has no id, so the job compares texts: the reason, or one of its sources, must equal a child's
-/// error that the handler has received. Of children with equal errors, the latest counts, and none does if
-/// the process has since received that error from a task that is no child.
+/// error that the handler has received. If several tasks have given it that error, none counts, and the
+/// detail says so.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failure {
     reason: String,
@@ -121,7 +123,9 @@ impl Failure {
     }
 
     pub(super) fn resolve(self, witness: &Witness) -> Failure {
-        Failure { cause: witness.resolve(&self.reason, &self.cause), ..self }
+        let (cause, is_in_doubt) = witness.resolve(&self.reason, &self.cause);
+        let detail = if is_in_doubt { format!("{}\n{DOUBT}", self.detail) } else { self.detail.clone() };
+        Failure { cause, ..self }.with_detail(detail)
     }
 
     pub(super) fn is_declined(&self) -> bool {

@@ -37,10 +37,11 @@ fn retry_repeats_only_the_children_that_have_ended_their_parent() {
     fn error(child: &Status) -> Error {
         child.result_json::<u8>().unwrap_err()
     }
-    let cases: [(Handler, [bool; 2]); 4] = [
+    let cases: [(Handler, [bool; 2]); 5] = [
         (|own| Failure::reject(format!("the bank is down too ({})", error(&own[0]))), [false; 2]),
         (|own| error(&own[0]).into(), [true, false]),
-        (|own| Unpaid([error(&own[0]), error(&own[1])][1].clone()).into(), [false, true]),
+        (|own| Unpaid([error(&own[1]), error(&own[1])][0].clone()).into(), [false, true]),
+        (|own| [error(&own[0]), error(&own[1])][0].clone().into(), [false; 2]),
         (|own| Failure::reject("all failed").caused_by(own.iter().map(|child| &child.id)), [true; 2]),
     ];
     for (number, (handler, is_repeated)) in cases.into_iter().enumerate() {
@@ -71,8 +72,8 @@ fn named(client: &Client, job: &Job, failure: Failure) -> Option<String> {
 #[test]
 fn fallback_that_fails_in_the_same_words_does_not_name_the_child_that_it_has_replaced() {
     let (server, client, tasks) = bus();
-    let (_, worker) = worker(&server, slots(2));
-    submit(&tasks, "é");
+    let (_, worker) = worker(&server, tasks::WorkerOptions { attempts: Some(4), ..slots(2) });
+    let parent = submit(&tasks, "é");
     let fail = |task: Task| {
         if task.status().done().state != State::Failed {
             take(&worker).fail(Failure::reject("no funds")).done();
@@ -82,6 +83,9 @@ fn fallback_that_fails_in_the_same_words_does_not_name_the_child_that_it_has_rep
     let job = take(&worker);
     let child = |job: &Job, name| fail(job.spawn_named(name, "work", "", &TaskOptions::new()).done());
     child(&job, "card");
+    assert_eq!(named(&client, &job, Unpaid(child(&job, "bank")).into()), None);
+    let job = take(&worker);
+    assert!(parent.status().done().errors[0].detail.as_ref().unwrap().contains("Retry the child by its id"));
     assert_eq!(named(&client, &job, Unpaid(child(&job, "bank")).into()).as_deref(), Some("%C3%A9-1-bank"));
     let job = take(&worker);
     child(&job, "card");
