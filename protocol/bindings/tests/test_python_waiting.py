@@ -155,7 +155,7 @@ async def handle(job):
         print("ready")
         await asyncio.sleep(1000)
     finally:
-        await asyncio.sleep(0.2)
+        await asyncio.sleep(CLEANUP)
         print("stopped")
 
 async def main():
@@ -173,19 +173,24 @@ ENDINGS = {
 }
 
 
-@pytest.mark.parametrize("form", ENDINGS)
-def test_ctrl_c_hands_the_job_back_once_its_handler_has_stopped(
-    server: Server, client: Client, form: str
+@pytest.mark.parametrize(
+    ("form", "seconds"), [*((form, 0.2) for form in ENDINGS), ("finally", 8), ("unclosed", 8)]
+)
+def test_ctrl_c_hands_the_job_back_before_the_client_closes(
+    server: Server, client: Client, form: str, seconds: float
 ) -> None:
     task = client.tasks.submit("w")
-    with started(f"{HANDLER}    {ENDINGS[form]}\nasyncio.run(main())", server.address) as process:
+    code = f"CLEANUP = {seconds}{HANDLER}    {ENDINGS[form]}\nasyncio.run(main())"
+    with started(code, server.address) as process:
         process.send_signal(signal.SIGINT)
         if form == "twice":
             assert process.stdout.readline() == "waiting\n"
             wait_until(lambda: not client.registry.find(all=["w"])["agents"])
             process.send_signal(signal.SIGINT)
         output, errors = process.communicate(timeout=60)
-        assert (output, process.returncode) == ("stopped\n", -signal.SIGINT), errors
+        assert process.returncode == -signal.SIGINT, errors
+        # The end of asyncio.run() may cancel a long cleanup.
+        assert output == "stopped\n" or seconds > 5, errors
         assert "attempt" not in errors and "was destroyed" not in errors, errors
     with client.tasks.work("w", lambda job: str(job.attempt)):
         assert (task.result(60), task.status().errors) == (b"1", ())

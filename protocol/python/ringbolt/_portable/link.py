@@ -35,6 +35,8 @@ LOG = logging.getLogger("ringbolt")
 
 # How long a request that can be repeated first waits for its answer.
 ATTEMPT_SECONDS = 2.5
+# How long a link that closes waits for the server once the handlers have had their time.
+OVERDUE_SECONDS = 2
 REJOIN_SECONDS = 1
 
 
@@ -75,6 +77,8 @@ class Link:
         self.listeners: set[Callable[[], None]] = set()
         # Awaited before the link closes because its event loop has cancelled all tasks.
         self.last_duties: set[Callable[[], Awaitable[None]]] = set()
+        # Those duties must stop waiting for handlers.
+        self.is_overdue = False
         # Called on another thread, several times a second, while the event loop is blocked.
         self.stand_ins: set[Callable[[Session], None]] = set()
         self._thread: int | None = None
@@ -201,10 +205,13 @@ class Link:
     async def _finish_duties(self) -> None:
         if self.is_closed or not self.last_duties:
             return
-        with suppress(TimeoutError):
-            async with asyncio.timeout(HANDLER_STOP_SECONDS):
-                for duty in list(self.last_duties):
-                    await duty()
+        for seconds in (HANDLER_STOP_SECONDS, OVERDUE_SECONDS):
+            with suppress(TimeoutError):
+                async with asyncio.timeout(seconds):
+                    for duty in list(self.last_duties):
+                        await duty()
+                    return
+            self.is_overdue = True
 
     def _dial_if_needed(self) -> Future[Session]:
         """Any thread may call this."""

@@ -157,6 +157,10 @@ class Worker:
         self._schedule()
 
     async def _await_end(self) -> None:
+        # The close would take these jobs from their handlers too, and use an attempt of each.
+        if self.link.is_overdue:
+            for delivery in list(self._running):
+                self._hand_back(delivery)
         while self.link.session and (self._all or not self._is_drained):
             self._changed.clear()
             await self._changed.wait()
@@ -261,9 +265,9 @@ class Worker:
             self._ready.append((delivery, job))
             self._changed.set()
 
-    def _hand_back(self, unstarted: Delivery) -> None:
-        unstarted.interrupt()
-        self.link.spawn(self.give_up(unstarted, HANDED_BACK))
+    def _hand_back(self, delivery: Delivery) -> None:
+        delivery.interrupt()
+        self.link.spawn(self.give_up(delivery, HANDED_BACK))
 
     def _forget(self, delivery: Delivery) -> None:
         delivery.dispose()

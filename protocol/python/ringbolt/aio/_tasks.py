@@ -258,3 +258,4 @@ class Tasks:
         deadline = time.monotonic() + HANDLER_STOP_SECONDS
         for worker in workers:
             await worker._join_while_connected(deadline)
+            await worker._hand_back_started()

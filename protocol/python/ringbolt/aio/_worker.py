@@ -38,6 +38,7 @@ class Worker:
         self._failure: Error | None = None
         # A task that is cancelled before its first turn runs none of its code.
         self._unstarted: set[_native.Job] = set()
+        self._started: set[_native.Job] = set()
         self._activity = Activity(self._serve)
 
     async def wait(self) -> None:
@@ -84,6 +85,12 @@ class Worker:
             self._worker.stop_within(DAY_SECONDS)
             self._interrupts.send()
 
+    async def _hand_back_started(self) -> None:
+        """The close of the client would take these jobs from their handlers too, and use their attempts."""
+        with suppress(Error):
+            while self._started:
+                await self._runner.run(self._started.pop().hand_back(), self._runner.connection.grace)
+
     async def _serve(self) -> None:
         running: list[Activity] = []
         try:
@@ -126,6 +133,7 @@ class Worker:
 
     async def _handle(self, backend: _native.Job) -> None:
         self._unstarted.discard(backend)
+        self._started.add(backend)
         self._runner.note_progress()
         job = Job(self._runner, backend)
         timeout = None
@@ -147,6 +155,7 @@ class Worker:
                 outcome = job._fail(error)
             if is_interrupt(error):
                 timeout = self._runner.connection.grace
+        self._started.discard(backend)
         try:
             await self._runner.run(outcome, timeout)
         except Error as error:

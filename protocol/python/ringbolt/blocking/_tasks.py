@@ -259,3 +259,4 @@ class Tasks:
         deadline = time.monotonic() + HANDLER_STOP_SECONDS
         for worker in workers:
             worker._join_while_connected(deadline)
+            worker._hand_back_started()

@@ -39,6 +39,7 @@ class Worker:
         self._failure: Error | None = None
         # A task that is cancelled before its first turn runs none of its code.
         self._unstarted: set[_native.Job] = set()
+        self._started: set[_native.Job] = set()
         self._activity = Activity(self._serve)
 
     def wait(self) -> None:
@@ -85,6 +86,12 @@ class Worker:
             self._worker.stop_within(DAY_SECONDS)
             self._interrupts.send()
 
+    def _hand_back_started(self) -> None:
+        """The close of the client would take these jobs from their handlers too, and use their attempts."""
+        with suppress(Error):
+            while self._started:
+                self._runner.run(self._started.pop().hand_back(), self._runner.connection.grace)
+
     def _serve(self) -> None:
         running: list[Activity] = []
         try:
@@ -127,6 +134,7 @@ class Worker:
 
     def _handle(self, backend: _native.Job) -> None:
         self._unstarted.discard(backend)
+        self._started.add(backend)
         self._runner.note_progress()
         job = Job(self._runner, backend)
         timeout = None
@@ -148,6 +156,7 @@ class Worker:
                 outcome = job._fail(error)
             if is_interrupt(error):
                 timeout = self._runner.connection.grace
+        self._started.discard(backend)
         try:
             self._runner.run(outcome, timeout)
         except Error as error:
