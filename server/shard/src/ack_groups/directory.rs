@@ -282,6 +282,13 @@ impl Directory {
         self.groups.get_mut(group)
     }
 
+    /// Whether any shard of a peer, or for `None` of this server, has members with this pattern.
+    pub fn has_site(&self, group: &GroupId, pattern: &str, link: Option<LinkId>) -> bool {
+        let (first, all) = (SiteId::new(pattern, link, 0), self.get(group).map_or(&[][..], Sites::all));
+        let next = all.get(all.partition_point(|site| site.id < first));
+        next.is_some_and(|site| site.id.link == link && *site.id.pattern == *pattern)
+    }
+
     /// Records an announcement. `own` is this shard.
     pub fn set(&mut self, group: &GroupId, site: Site, own: ShardId, turn: &mut Turn<'_>) {
         let sites = self.groups.entry(group.clone()).or_insert_with(|| {

@@ -50,6 +50,12 @@ impl PublisherId {
         self.connection == ConnectionId::NOBODY
     }
 
+    /// Whether this is the server or one of its parts, and no connection.
+    #[inline]
+    pub fn is_internal(self) -> bool {
+        self.connection.slot == ConnectionId::NOBODY.slot
+    }
+
     /// Whether this is a shard's dead-letter publisher.
     pub fn is_dead_letter_publisher(self) -> bool {
         self.connection == ConnectionId::DEAD_LETTERS

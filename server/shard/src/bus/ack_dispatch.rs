@@ -18,7 +18,7 @@ use crate::limits::Limits;
 use crate::message::dead_letter_reason::DeadLetterReason;
 use crate::message::mesh_batch::Record;
 use crate::message::origin::{Origin, private_reply};
-use crate::message::retained::{Envelope, State, Task, TaskId};
+use crate::message::retained::{Envelope, Onward, State, Task, TaskId};
 use crate::message::{HeaderOptions, Message, Payload, Publication};
 use crate::metrics::Counter;
 use crate::queue_groups::options::base_name;
@@ -67,9 +67,12 @@ impl Sinks {
             self.confirm(message.publication, confirm, Some(first), true, turn);
             return true;
         }
-        if self.replay != Replay::No && !self.has_room_for(&task) {
-            self.replay = Replay::Refused;
-            return false;
+        if self.replay != Replay::No {
+            if !self.has_room_for(&task) {
+                self.replay = Replay::Refused;
+                return false;
+            }
+            task.onward = Onward::of_replay(message.publication.source().is_imported);
         }
         if self.delivery.pressure.sheds(task.lane()) {
             turn.count_drops(Counter::DropsEmergency, 1, message);
@@ -99,7 +102,7 @@ impl Sinks {
         kept.is_some()
     }
 
-    fn has_room_for(&self, task: &Task) -> bool {
+    pub(super) fn has_room_for(&self, task: &Task) -> bool {
         let bytes_max = self.limits.work_bytes_max;
         !self.delivery.pressure.sheds(task.lane())
             && self.ack_groups.has_room_for(task, bytes_max)

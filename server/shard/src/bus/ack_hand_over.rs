@@ -114,7 +114,7 @@ impl AckExchange<'_> {
         let mut fan_out = FanOut { sinks, subject_hash, hops: 0, foreign: task.foreign };
         let peers = match_set.peers.of(Some(&name));
         let Some(group) = match_set.group(&name) else {
-            return fan_out.offer_to_peer(peers, (id, task.group, None), &message, turn);
+            return fan_out.offer_to_peer(peers, (id, task, None), &message, turn);
         };
         let plain = fan_out.any_plain_member(group, &message, turn);
         if plain == PlainMember::Took {
@@ -125,7 +125,7 @@ impl AckExchange<'_> {
         let shard = match taker {
             Taker::Elsewhere(Target::Shard(shard)) => shard,
             Taker::Nobody if plain == PlainMember::Later => return Taker::Later,
-            Taker::Nobody => return fan_out.offer_to_peer(peers, (id, task.group, None), &message, turn),
+            Taker::Nobody => return fan_out.offer_to_peer(peers, (id, task, None), &message, turn),
             _ => return taker,
         };
         let way = Routing { subject_hash, plain: false, recipient: Some(Recipient::Group(&name)), hops: 0 };

@@ -148,7 +148,7 @@ impl AckExchange<'_> {
             let (peers, message) =
                 (match_set.peers.of(Some(&members.name)), Message { subject: &task.subject, publication });
             let mut fan_out = FanOut { sinks: self.sinks, subject_hash, hops: 0, foreign: false };
-            return fan_out.offer_to_peer(peers, (id, task.group, Some(cause)), &message, turn);
+            return fan_out.offer_to_peer(peers, (id, task, Some(cause)), &message, turn);
         }
         let Taker::Elsewhere(Target::Shard(shard)) = taker else { return taker };
         if self.sinks.offer_to_shard(shard, (id, task), cause, turn) { taker } else { Taker::Later }

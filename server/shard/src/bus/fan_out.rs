@@ -522,7 +522,7 @@ impl FanOut<'_> {
         turn: &mut Turn<'_>,
     ) -> bool {
         if let Some(message) = message.published()
-            && self.sinks.holds_replay(&group.name, message, turn)
+            && self.sinks.holds_replay((match_set, &group.name), message, turn)
             && !(group.remote.is_empty() && match_set.peers.of(Some(&group.name)).is_empty())
         {
             return self.sinks.keep_for(&group.name, message, turn);

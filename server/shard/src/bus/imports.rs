@@ -155,7 +155,25 @@ impl Bus {
         turn: &mut Turn<'_>,
     ) -> bool {
         let has_headers = publication.header_bytes > 0;
-        let may_have_marks = has_headers && !is_opaque(publication.parts().0);
+        self.with_imported(hop, (publication, requester), turn, |bus, publication, turn| {
+            if has_headers {
+                bus.publish_imported(hop, publication, trace, turn)
+            } else {
+                bus.publish_in_account(publication, None, turn)
+            }
+        })
+    }
+
+    /// Calls `deliver` with the message as the importing account may see it.
+    #[inline]
+    pub(super) fn with_imported<R>(
+        &mut self,
+        hop: &Hop,
+        (publication, requester): (&Publication<'_>, Requester<'_>),
+        turn: &mut Turn<'_>,
+        deliver: impl FnOnce(&mut Bus, &Publication<'_>, &mut Turn<'_>) -> R,
+    ) -> R {
+        let may_have_marks = publication.header_bytes > 0 && !is_opaque(publication.parts().0);
         let copy = may_have_marks.then(|| without_result_headers(publication, turn)).flatten();
         let publication = &copy.as_ref().map_or(*publication, |copy| copy.of(publication));
         let is_ordinary = may_have_marks && !is_task_request(&hop.subject);
@@ -163,11 +181,7 @@ impl Bus {
         let publication = &unmarked.as_ref().map_or(*publication, |copy| copy.of(publication));
         let marked = requester.is_private().then(|| self.mark(publication, requester, turn));
         let publication = &marked.as_ref().map_or(*publication, |marked| marked.of(publication));
-        if has_headers {
-            self.publish_imported(hop, publication, trace, turn)
-        } else {
-            self.publish_in_account(publication, None, turn)
-        }
+        deliver(self, publication, turn)
     }
 
     /// Looks up a hop's subject. The mappings of a service's account apply to its requests.
@@ -258,7 +272,7 @@ impl Bus {
 
 /// Only a service import leads an answer back to the publisher's account. After any other, the publisher
 /// would choose a subject of an account that is not its own.
-fn requester_after<'a>(hop: &Hop, publication: &Publication<'a>) -> Requester<'a> {
+pub(super) fn requester_after<'a>(hop: &Hop, publication: &Publication<'a>) -> Requester<'a> {
     let is_chosen = publication.reply.is_some_and(|reply| !reply.starts_with(reserved::ACKNOWLEDGEMENTS));
     let leads_back = hop.is_request && hop.asker == publication.account;
     if is_chosen && !leads_back { Requester::NOBODY } else { publication.header_options.requester }

@@ -18,6 +18,9 @@ const ENTRY_BYTES: usize = size_of::<(Topic, Entry)>() * 3 / 2;
 /// The same with one holder.
 pub const SINGLE_ENTRY_BYTES: usize = ENTRY_BYTES + size_of::<Share>();
 
+/// Added to the count of a holder that has members of an in-memory ack group, so that sums show them too.
+pub const ACK_COUNT: u64 = 1 << 40;
+
 /// A pattern with its queue group, in one account.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Topic {

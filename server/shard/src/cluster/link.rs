@@ -39,6 +39,10 @@ pub const REMOTE_GROUP: &str = "$RB.remote.";
 /// The group in which MQTT stores are announced, and in which their frames are sent.
 pub const MQTT_STORE_GROUP: &str = "$RB.mqtt.store";
 
+/// Added to the weight of a queue group whose members include those of an in-memory ack group. Unlike their
+/// capacity, this travels as far as their interest.
+pub const ACK_WEIGHT: u32 = 1 << 29;
+
 /// The prefix of a [`CapacityName`].
 const CAPACITY_GROUP: &str = "$RB.capacity.";
 
@@ -106,6 +110,8 @@ pub struct Link {
     pub origin: String,
     pub remote_account: String,
     pub is_ringbolt: bool,
+    /// The peer knows [`ACK_WEIGHT`].
+    pub takes_ack_weights: bool,
     /// The peer has an MQTT listener, and this is the first route to it.
     pub takes_mqtt_claims: bool,
     /// Both ends are nodes with clustered streams, so each ingests the messages of its own clients.
@@ -173,6 +179,7 @@ impl Link {
             origin: String::new(),
             remote_account: String::new(),
             is_ringbolt: false,
+            takes_ack_weights: false,
             takes_mqtt_claims: false,
             shares_streams: false,
             node: None,

@@ -46,6 +46,22 @@ pub enum Cause {
     Idle,
 }
 
+/// The peers to which a job is offered although their members are on further servers or in other accounts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Onward {
+    No,
+    /// It is a replayed dead letter.
+    ToAll,
+    /// It is one that has passed a stream import. Routes and gateways would lead it through a second one.
+    ToLeaves,
+}
+
+impl Onward {
+    pub fn of_replay(is_imported: bool) -> Onward {
+        if is_imported { Onward::ToLeaves } else { Onward::ToAll }
+    }
+}
+
 /// The fields that determine which members are eligible.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Envelope<'m> {
@@ -77,6 +93,7 @@ pub struct Task {
     pub relocation: Option<Cause>,
     /// How often the relocation was postponed because those shards were busy.
     pub postponements: u8,
+    pub onward: Onward,
     /// The times of acceptance on this shard and of the last delivery.
     pub accepted: Nanos,
     pub delivered: Nanos,
@@ -124,6 +141,7 @@ impl Task {
             tried_elsewhere: Box::default(),
             relocation: None,
             postponements: 0,
+            onward: Onward::No,
             accepted: now,
             delivered: now,
             deadline: publication.header_options.deadline,

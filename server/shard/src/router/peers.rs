@@ -10,6 +10,8 @@ pub struct PeerInterest {
     /// The leaf cluster that has the subscribers.
     pub origin: Option<Rc<str>>,
     pub weight: u32,
+    /// The peer leads to members of an in-memory ack group, and takes replayed jobs for them.
+    pub acknowledges: bool,
 }
 
 impl PeerInterest {
@@ -48,7 +50,7 @@ impl Peers {
         let all = Rc::make_mut(self.0.get_or_insert_with(|| Rc::new(Vec::with_capacity(1))));
         match (all.binary_search_by(|known| known.key().cmp(&interest.key())), interest.weight) {
             (Ok(place), 0) => _ = all.remove(place),
-            (Ok(place), weight) => all[place].weight = weight,
+            (Ok(place), _) => all[place] = interest,
             (Err(_), 0) => {}
             (Err(place), _) => all.insert(place, interest),
         }
@@ -79,6 +81,7 @@ impl Peers {
         all.dedup_by(|more, kept| {
             let is_same = more.key() == kept.key();
             kept.weight = kept.weight.saturating_add(if is_same { more.weight } else { 0 });
+            kept.acknowledges |= is_same && more.acknowledges;
             is_same
         });
     }

@@ -40,7 +40,7 @@ impl IndexView {
     /// Must precede the first announcement for a link.
     pub fn add_link(&self, link: Rc<Link>) {
         let (id, mut peers) = (link.id, Peers::default());
-        peers.set(PeerInterest { group: None, link, origin: None, weight: 1 });
+        peers.set(PeerInterest { group: None, link, origin: None, weight: 1, acknowledges: false });
         self.peers.borrow_mut().insert(id, peers);
     }
 

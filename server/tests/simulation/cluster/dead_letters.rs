@@ -1,14 +1,17 @@
 //! The stream of dead letters on whole servers: its size, and what happens when it is full.
 
 use super::durable_groups::Site;
+use super::gateways::two_regions;
 use super::layouts::Layout;
 use super::work_sharing::work_off;
-use super::world::{SECOND, World, hub, publish};
+use super::world::{SECOND, World, accounts, hub, leaf, member, publish, with_gateways};
 use ringbolt_server::sim::cluster::{Host, Socket};
 use ringbolt_shard::REPLAY_DEAD_LETTER;
+use ringbolt_shard::auth::{AccountLink, LinkKind, Mapping};
 use ringbolt_shard::metrics::Counter;
 use ringbolt_streams::AccountLimits;
 use serde_json::{Value, json};
+use std::iter::repeat;
 
 const LETTERS: &str = "DEAD_LETTERS";
 /// The size that version 0.6.0 gives the stream under the simulator's limits. It holds about 20 jobs.
@@ -36,6 +39,14 @@ fn reject(site: &mut Site, member: Socket, count: usize) {
         site.say(member, &publish(&job.reply, "", "+TERM"));
     }
     site.run(SECOND);
+}
+
+fn restart(site: &mut Site) {
+    for host in 0..site.nodes {
+        site.kill(host);
+        site.start_node(host);
+    }
+    site.await_cluster();
 }
 
 fn total(site: &mut Site, counter: Counter) -> u64 {
@@ -112,11 +123,7 @@ fn dead_letters_grow_to_an_eighth_of_their_account_if_that_is_not_reserved() {
         let replicas = site.replicas() as i64;
         let limits = AccountLimits { max_storage: replicas << 23, ..AccountLimits::NONE };
         site.access.allow_streams(1, Some(limits));
-        for host in 0..site.nodes {
-            site.kill(host);
-            site.start_node(host);
-        }
-        site.await_cluster();
+        restart(&mut site);
         for (reserved, expected) in [(1 << 20, 1 << 20), (15 << 19, FORMER_BYTES)] {
             site.create_results(json!({ "max_bytes": reserved }));
             let member = site.join("wait=10m");
@@ -196,12 +203,115 @@ fn a_replay_into_a_full_group_loses_no_job() {
     }
 }
 
+/// Replays ten letters on one host, for groups with room for three and for two plain subscribers on another.
+fn replay_all_to(world: &mut World, (from, owner): (Host, &str), to: Host, users: &[&str]) {
+    world.log.push(format!("from n{from} to {users:?} on n{to}"));
+    let header = "Ringbolt-Unroutable: dead-letter\r\nUser: u";
+    let options = world.pick(&["", ";key=User"]);
+    let jobs: String = (0..10).map(|number| publish("jobs.a", header, &number.to_string())).collect();
+    let publisher = world.client(from, owner, &jobs);
+    let join = format!("SUB jobs.* g;ack;prefetch=1;pending=2{options} 1\r\n");
+    let members = Vec::from_iter(users.iter().map(|user| world.client(to, user, &join)));
+    let plain = ["", "q"].map(|group| world.client(to, users[0], &format!("SUB jobs.a {group} 1\r\n")));
+    world.run(SECOND);
+    world.replay_dead_letters(from);
+    world.run(SECOND);
+    let mut done = vec![0; members.len()];
+    for _ in 0..10 {
+        done.iter_mut().zip(&members).for_each(|(done, &member)| *done += work_off(world, member).len());
+        world.run(SECOND / 4);
+    }
+    assert_eq!(done, vec![10; members.len()]);
+    assert_eq!(plain.map(|client| world.messages(client).len()), [10; 2]);
+    assert!(world.take_dead_letters(from).is_empty());
+    members.into_iter().chain(plain).chain([publisher]).for_each(|client| world.close(client));
+    world.run(SECOND);
+}
+
+fn assert_no_job_is_held(world: &mut World, hosts: Host) {
+    for host in 0..hosts {
+        assert_eq!([Counter::WorkMessages, Counter::DropsWorkFull].map(|own| world.count(host, own)), [0; 2]);
+    }
+}
+
+#[test]
+fn a_replay_fills_no_group_in_another_region_or_behind_the_leaf_link_of_another_server() {
+    for mut world in World::each(2) {
+        two_regions(&mut world, |host, of| leaf(hub(host), of));
+        world.start(6, &leaf(hub(6), 5));
+        world.run(2 * SECOND);
+        for (from, to) in [(0, 2), (0, 3), (0, 4), (4, 0), (2, 6), (3, 6), (4, 6), (6, 4)] {
+            replay_all_to(&mut world, (from, ""), to, &[""]);
+        }
+        assert_no_job_is_held(&mut world, 7);
+    }
+}
+
+#[test]
+fn a_replayed_job_outlasts_a_member_in_another_region_that_leaves_before_it_arrives() {
+    for mut world in World::each(2) {
+        two_regions(&mut world, |host, _| hub(host));
+        world.client(0, "", &publish("job", "Ringbolt-Unroutable: dead-letter", "").repeat(3));
+        // The gateway has announced the group before it had a member that acknowledges.
+        let members = ["g", "g;ack"].map(|group| world.client(3, "", &format!("SUB job {group} 1\r\n")));
+        world.run(SECOND);
+        world.stall_interest(true);
+        members.into_iter().for_each(|member| world.close(member));
+        world.run(SECOND / 10);
+        world.replay_dead_letters(0);
+        world.run(SECOND);
+        world.stall_interest(false);
+        world.run(SECOND);
+        let member = world.client(2, "", "SUB job g;ack;prefetch=1 1\r\n");
+        assert_eq!(drain(&mut world, member) + world.take_dead_letters(0).len(), 3);
+        assert_no_job_is_held(&mut world, 4);
+    }
+}
+
+fn import_jobs(world: &mut World, to: u16) {
+    let (pattern, mapping) = ("jobs.*".into(), Mapping::Same);
+    let kind = LinkKind::Stream;
+    world.access.links.push(AccountLink { kind, from: 1, pattern, to, mapping, allows_trace: false });
+}
+
+#[test]
+fn a_replay_fills_no_group_of_an_importing_account() {
+    for mut world in World::each(2) {
+        world.access = accounts(&["A", "B", "C"]);
+        world.access.auth_plaintext = true;
+        [2, 3].into_iter().for_each(|account| import_jobs(&mut world, account));
+        two_regions(&mut world, |host, _| hub(host));
+        let mut hub_of_b = with_gateways(member(6, "east", &[0]), (6, "east"), &[("west", 2)]);
+        hub_of_b.leaf_listener.as_mut().expect("a hub").access = accounts(&["A", "B"]);
+        world.start(6, &hub_of_b);
+        let mut leaf_of_b = leaf(hub(7), 6);
+        let remote = &mut leaf_of_b.leaf_remotes[0];
+        (remote.account, remote.urls[0].user, remote.urls[0].password) = ("B".into(), "B".into(), "p".into());
+        world.start(7, &leaf_of_b);
+        world.run(3 * SECOND);
+        for to in [1, 0, 2, 3] {
+            replay_all_to(&mut world, (0, "A"), to, &["B"]);
+        }
+        replay_all_to(&mut world, (0, "A"), 1, &["B", "C"]);
+        for from in [6, 0, 2] {
+            replay_all_to(&mut world, (from, "A"), 7, &["B"]);
+        }
+        assert_no_job_is_held(&mut world, 8);
+    }
+}
+
 #[test]
 fn a_stored_dead_letter_stays_unless_an_in_memory_group_keeps_its_job() {
-    for mut world in World::each(2) {
+    for (mut world, user) in World::each(2).zip(repeat("A")).chain(World::each(2).zip(repeat("B"))) {
         world.payload_bytes_max = 32 << 10;
         let nodes = [1, 3][world.seed as usize % 2];
         let mut site = Site::new(world, nodes, 8);
+        if user == "B" {
+            site.access = accounts(&["A", "B"]);
+            site.access.allow_streams(1, Some(AccountLimits::NONE));
+            import_jobs(&mut site, 2);
+            restart(&mut site);
+        }
         create_letters(&mut site, json!({}));
         let durable = site.join("wait=10m");
         for _ in 0..25 {
@@ -212,7 +322,7 @@ fn a_stored_dead_letter_stays_unless_an_in_memory_group_keeps_its_job() {
         site.run(SECOND);
         site.close(durable);
         site.api("STREAM.DELETE.GROUP_w", &json!({}));
-        let member = site.client(nodes - 1, "A", "SUB jobs.a g;ack;prefetch=1;pending=2;wait=1h 1\r\n");
+        let member = site.client(nodes - 1, user, "SUB jobs.a g;ack;prefetch=1;pending=2;wait=1h 1\r\n");
         site.run(SECOND);
         assert_eq!(site.stored(LETTERS), 25);
         let mut replayed = 0;
@@ -224,7 +334,8 @@ fn a_stored_dead_letter_stays_unless_an_in_memory_group_keeps_its_job() {
             let answer: Value = serde_json::from_slice(&site.answers[&ticket]).expect("JSON");
             replayed += usize::from(answer["success"] == true);
         }
-        assert!((3..25).contains(&replayed), "{replayed}");
+        // The node that imports a job can hold it too.
+        assert!((3..25 + usize::from(user == "B")).contains(&replayed), "{replayed}");
         assert_eq!((drain(&mut site, member), site.stored(LETTERS) as usize), (replayed, 25 - replayed));
     }
 }

@@ -19,7 +19,7 @@ fn site(host: Host, name: &str, remotes: &[(&str, Host)]) -> LinkSettings {
 }
 
 /// The clusters `east` on hosts 0 and 1 and `west` on 2 and 3, with a leaf node each on 4 and 5.
-fn two_regions(world: &mut World, leaf_of: impl Fn(Host, Host) -> LinkSettings) {
+pub fn two_regions(world: &mut World, leaf_of: impl Fn(Host, Host) -> LinkSettings) {
     for (host, name, other) in [
         (0, "east", ("west", 2)),
         (1, "east", ("west", 3)),

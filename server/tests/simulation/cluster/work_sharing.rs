@@ -199,7 +199,7 @@ fn a_job_is_not_echoed_to_its_publisher_when_it_returns_from_another_server() {
 
 #[test]
 fn nats_server_gets_no_announcements_and_keeps_its_share() {
-    for (version, expects_announcements) in [("", false), (env!("CARGO_PKG_VERSION"), true)] {
+    for (version, weight) in [("", 1), ("0.6.0", 1), (env!("CARGO_PKG_VERSION"), (1 << 29) + 1)] {
         let mut world = World::new(1);
         world.cluster(1);
         let worker = world.client(0, "", "SUB jobs w;ack;prefetch=1000 1\r\n");
@@ -209,8 +209,8 @@ fn nats_server_gets_no_announcements_and_keeps_its_share() {
         world.say(peer, &format!("CONNECT {{{fields}}}\r\nINFO {{{fields}}}\r\nRS+ $G jobs w 1\r\n"));
         world.client(0, "", &jobs(0..200, ""));
         let text = world.text(peer);
-        assert!(text.contains("RS+ $G jobs w 1"), "{text}");
-        assert_eq!(text.contains("$RB.capacity."), expects_announcements, "{text}");
+        assert!(text.contains(&format!("RS+ $G jobs w {weight}\r\n")), "{text}");
+        assert_eq!(text.contains("$RB.capacity."), !version.is_empty(), "{text}");
         let counts = [text.matches("RMSG $G jobs").count(), world.messages(worker).len()];
         assert!(counts[0] + counts[1] == 200 && counts[0].abs_diff(100) < 30, "{counts:?}");
     }

@@ -11,8 +11,10 @@ use crate::bus::Bus;
 use crate::bus::links::state::Links;
 use crate::bus::sinks::Sinks;
 use crate::cluster::Role;
-use crate::cluster::ledger::{Entry, Holder, Share, Topic};
-use crate::cluster::link::{LINE_BYTES_MAX, Link, REGISTRY_GROUP, RESERVED_GROUPS, STREAMS_GROUP};
+use crate::cluster::ledger::{ACK_COUNT, Entry, Holder, Share, Topic};
+use crate::cluster::link::{
+    ACK_WEIGHT, LINE_BYTES_MAX, Link, REGISTRY_GROUP, RESERVED_GROUPS, STREAMS_GROUP,
+};
 use crate::cluster::remote_streams::TASK_STREAM_PATTERN;
 use crate::delivery::Delivery;
 use crate::event::turn::Turn;
@@ -43,7 +45,11 @@ impl Announcer<'_> {
     ) {
         // A client must not fake a loop, or pose as a server's group.
         if !pattern.starts_with(LOOP_PREFIX) && !group.is_some_and(|name| name.starts_with(RESERVED_GROUPS)) {
-            self.record_interest(&Topic::new(account, pattern, group), &Holder::Clients(shard), count, turn);
+            let directory = &self.sinks.ack_groups.sharing.directory;
+            let acknowledges =
+                group.is_some_and(|name| directory.has_site(&(account, name.into()), pattern, None));
+            let topic = Topic::new(account, pattern, group);
+            self.record_members(&topic, &Holder::Clients(shard), (count, acknowledges), turn);
         }
     }
 
@@ -78,8 +84,19 @@ impl Announcer<'_> {
         count: u32,
         turn: &mut Turn<'_>,
     ) {
-        let is_removed = self.accounts.remote_namespace(topic.account).is_none();
-        let count = if is_removed { 0 } else { u64::from(count) };
+        self.record_members(topic, holder, (count, false), turn);
+    }
+
+    /// Likewise, and whether some are members of an in-memory ack group.
+    pub(super) fn record_members(
+        &mut self,
+        topic: &Topic,
+        holder: &Holder,
+        (count, acknowledges): (u32, bool),
+        turn: &mut Turn<'_>,
+    ) {
+        let has_ended = self.accounts.remote_namespace(topic.account).is_none() || count == 0;
+        let count = if has_ended { 0 } else { u64::from(count) + u64::from(acknowledges) * ACK_COUNT };
         let entry = self.sinks.links.ledger.get(topic);
         let before = entry.and_then(|entry| entry.shares.iter().find(|share| share.holder == *holder));
         let before = before.map_or(0, |share| share.own);
@@ -187,7 +204,7 @@ impl Bus {
 
 impl Sinks {
     /// Plain interest is announced when it begins and ends, and a queue group whenever its weight changes.
-    /// Gateways carry no weights.
+    /// Gateways carry no weights but [`ACK_WEIGHT`].
     fn change_share(
         &mut self,
         topic: &Topic,
@@ -221,7 +238,9 @@ impl Sinks {
             turn.charge(summed / MEMBERS_PER_STEP);
             let others = entry.map_or(0, |entry| entry.weight(topic, (link, origin), Some(holder)));
             let is_weighted = topic.group.is_some() && !link.is_gateway();
-            if is_weighted || others == 0 && (before == 0 || after == 0) {
+            let changes_kind =
+                link.takes_ack_weights && (others + before < ACK_COUNT) != (others + after < ACK_COUNT);
+            if is_weighted || changes_kind || others == 0 && (before == 0 || after == 0) {
                 write(delivery, (link, origin), (links, topic), others + after, turn);
             }
         }
@@ -252,7 +271,7 @@ fn write(
     delivery: &mut Delivery,
     (link, origin): (&Link, &str),
     (links, topic): (&Links, &Topic),
-    weight: u64,
+    count: u64,
     turn: &mut Turn<'_>,
 ) {
     let group = topic.group.as_deref().unwrap_or_default();
@@ -264,7 +283,8 @@ fn write(
         && pattern.len() + queue.len() <= LINE_BYTES_MAX / 2;
     let stays_in_supercluster = link.is_leaf() && links.names_a_cluster(&topic.pattern);
     if fits && !stays_in_supercluster && link.may_announce(&topic.pattern, topic.group.as_deref()) {
-        let (account, mut weight) = (links.name_of(topic.account), u32::try_from(weight).unwrap_or(u32::MAX));
+        let (account, mut weight) =
+            (links.name_of(topic.account), (count % ACK_COUNT).min(u64::from(ACK_WEIGHT - 1)) as u32);
         if link.is_gateway() {
             weight = weight.min(1);
             if link.gateway.accounts.borrow_mut().insert(topic.account) {
@@ -272,6 +292,9 @@ fn write(
                     |out: &mut Vec<u8>| encode::interest_only_mode(out, &links.view.name.text, account);
                 delivery.write_ahead(link.id.connection, switch, turn);
             }
+        }
+        if link.takes_ack_weights && count > ACK_COUNT {
+            weight += ACK_WEIGHT;
         }
         let interest =
             Interest { origin: origin.as_bytes(), account: account.as_bytes(), pattern, queue, weight };

@@ -80,12 +80,19 @@ impl FanOut<'_> {
                 continue;
             };
             turn.charge(MEMBER_STEPS + steps_of_text(source.queues.len()));
-            // A client must not make the server send a request for it, by a reply subject or by republishing.
-            if message.publication.publisher.is_server()
-                && name.starts_with(RESERVED_GROUPS)
-                && reserved::is_stream_request(message.subject)
-            {
-                continue;
+            if message.publication.publisher.is_internal() {
+                // A client must not make the server send a request for it, by a reply subject or by
+                // republishing.
+                if message.publication.publisher.is_server()
+                    && name.starts_with(RESERVED_GROUPS)
+                    && reserved::is_stream_request(message.subject)
+                {
+                    continue;
+                }
+                if self.sinks.holds_replay((match_set, name), message, turn) {
+                    taken |= self.start_replay((match_set, name), message, turn);
+                    continue;
+                }
             }
             if name.starts_with(REPLY_GROUP) {
                 is_gateway_reply = true;
@@ -109,17 +116,9 @@ impl FanOut<'_> {
             if !self.sinks.ack_groups.sharing.directory.is_empty()
                 && importing.is_none()
                 && local.published().is_some()
+                && key.is_none()
             {
-                if self.sinks.holds_replay(name, message, turn) {
-                    taken |= match group {
-                        Some(group) => self.member((match_set, group), local, turn),
-                        None => !able.is_empty() && self.sinks.keep_for(name, message, turn),
-                    };
-                    continue;
-                }
-                if key.is_none() {
-                    link = self.steer_to_server((group, &able), link, message, turn);
-                }
+                link = self.steer_to_server((group, &able), link, message, turn);
             }
             if let (None, Some(group)) = (link, group) {
                 if self.member((match_set, group), local, turn) {

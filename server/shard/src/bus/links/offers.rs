@@ -3,11 +3,14 @@
 //! An offer is a message frame with the queue list `$RB.offer TICKET DELIVERIES GROUP`, which no subscriber
 //! sees. The answer is an empty frame with `$RB.taken TICKET` or `$RB.refused TICKET`. The sender keeps the
 //! message until it is taken, so a link that breaks in between duplicates it.
+//!
+//! `$RB.replay` offers a replayed dead letter to a server that only leads to members. It alone crosses
+//! gateways, and is answered on the connection that it came by.
 
 use super::outbound::Relay;
 use crate::ack_groups::hand_over::Taker;
 use crate::ack_groups::offers::Target;
-use crate::base::ids::ShardId;
+use crate::base::ids::{AccountId, ShardId};
 use crate::budget::steps::RETAIN_STEPS;
 use crate::bus::Bus;
 use crate::bus::ack_exchange::AckExchange;
@@ -19,7 +22,7 @@ use crate::collections::slot_map::Key;
 use crate::event::turn::Turn;
 use crate::message::mesh_batch::{MeshPublish, OfferAnswer, Recipient, Routing};
 use crate::message::origin::Origin;
-use crate::message::retained::{Cause, TaskId};
+use crate::message::retained::{Cause, Onward, Task, TaskId};
 use crate::message::source::Source;
 use crate::message::{Message, Publication};
 use crate::router::PeerInterest;
@@ -30,6 +33,7 @@ const RETRY: &str = "$RB.retry";
 const BACKLOG: &str = "$RB.backlog";
 /// This one is followed by a fifth word: the shard that has announced a free slot.
 const IDLE: &str = "$RB.idle";
+const REPLAY: &str = "$RB.replay";
 const TAKEN: &str = "$RB.taken";
 const REFUSED: &str = "$RB.refused";
 
@@ -43,26 +47,41 @@ impl FanOut<'_> {
     pub fn offer_to_peer(
         &mut self,
         members: &[PeerInterest],
-        (task, group, cause): (TaskId, Key, Option<Cause>),
+        (task, &Task { group, onward, .. }, cause): (TaskId, &Task, Option<Cause>),
         message: &Message<'_>,
         turn: &mut Turn<'_>,
     ) -> Taker {
         turn.charge(members.len());
+        let name = members.first().and_then(|peer| peer.group.as_deref()).unwrap_or_default();
+        let onward = if cause.is_none() { onward } else { Onward::No };
+        let leads_on = |peer: &PeerInterest| {
+            peer.acknowledges
+                && (onward == Onward::ToAll || onward == Onward::ToLeaves && peer.link.is_leaf())
+        };
         let is_able = |peer: &&PeerInterest| {
             let is_direct = !peer.link.is_route() || peer.origin.is_none();
-            peer.link.shares_work()
+            (peer.link.shares_work() || leads_on(peer))
                 && (is_direct || cause.is_none())
                 && Source::LOCAL.reaches(peer, message.subject)
                 && !self.sinks.links.offers.contains(peer.link.id, task)
         };
-        let able: Vec<&PeerInterest> = members.iter().filter(is_able).collect();
-        let name = members.first().and_then(|peer| peer.group.as_deref()).unwrap_or_default();
+        let mut able: Vec<&PeerInterest> = members.iter().filter(is_able).collect();
         if able.is_empty() {
             return Taker::Nobody;
         }
+        let sites = able.iter().any(|peer| leads_on(peer)).then(|| self.sinks.ack_sites(name, message, turn));
+        if let Some(sites) = &sites {
+            // A nearer peer that leads only to other members would refuse it for ever.
+            able.retain(|peer| leads_on(peer) || sites.contains(&Some(peer.link.id)));
+        }
         let key = super::choice::balancing_key(name, message, turn);
         let Some(link) = self.choose_peer(able, group, key, turn) else { return Taker::Later };
-        let verb = cause.map_or(OFFER, |cause| if cause == Cause::Retry { RETRY } else { BACKLOG });
+        let verb = match cause {
+            None if sites.is_some_and(|sites| !sites.contains(&Some(link.id))) => REPLAY,
+            None => OFFER,
+            Some(Cause::Retry) => RETRY,
+            Some(_) => BACKLOG,
+        };
         let queues = format!("{verb} {}.{task} {} {name}", self.sinks.own, message.publication.deliveries);
         if self.send_offer(link, (task, &queues), message, turn) {
             Taker::Elsewhere(Target::Peer(link.id))
@@ -131,6 +150,22 @@ impl FanOut<'_> {
 }
 
 impl Sinks {
+    fn send_answer(
+        &mut self,
+        (link, account): (LinkId, AccountId),
+        ticket: &str,
+        is_taken: bool,
+        turn: &mut Turn<'_>,
+    ) {
+        let Some(link) = self.links.directory.get(&link).cloned() else { return };
+        let queues = format!("{} {ticket}", if is_taken { TAKEN } else { REFUSED });
+        // Permissions exempt this subject.
+        let answer =
+            Message { subject: "_R_.offer", publication: &Publication { account, ..Publication::EMPTY } };
+        let mut fan_out = FanOut { sinks: self, subject_hash: 0, hops: 0, foreign: false };
+        fan_out.send_on(&link, queues.as_bytes(), &answer, turn);
+    }
+
     pub(super) fn close_offer(&mut self, link: LinkId, task: TaskId, is_taken: bool) {
         let Some(offer) = self.links.offers.remove(link, task) else { return };
         let ack_groups = &mut self.ack_groups;
@@ -211,34 +246,41 @@ impl AckExchange<'_> {
                 None => self.take_over(offer, turn) == OfferAnswer::Taken,
                 Some(cause) => self.adopt(offer, cause, Default::default(), turn).is_ok(),
             };
-        let queues = format!("{} {ticket}", if is_taken { TAKEN } else { REFUSED });
-        // Permissions exempt this subject.
-        let answer =
-            Message { subject: "_R_.offer", publication: &Publication { account, ..Publication::EMPTY } };
-        self.sinks.reply_on_link(link, queues.as_bytes(), &answer, turn);
+        self.sinks.send_answer((link, account), ticket, is_taken, turn);
     }
 }
 
 impl Bus {
-    /// Handles a frame from a link if it is an offer or an answer.
+    /// Handles the queue list of a frame if it is the answer to an offer.
     #[cold]
-    pub fn receive_offer(&mut self, publication: &Publication<'_>, turn: &mut Turn<'_>) -> Option<()> {
+    pub fn receive_offer_answer(&mut self, link: LinkId, queues: &[u8], turn: &mut Turn<'_>) -> Option<()> {
+        let (verb, ticket) = str::from_utf8(queues).ok()?.split_once(' ')?;
+        let (shard, task) = read_ticket(ticket).filter(|_| verb == TAKEN || verb == REFUSED)?;
+        turn.charge(RETAIN_STEPS);
+        let note = Note::OfferAnswered { link, task, is_taken: verb == TAKEN };
+        (usize::from(shard) < self.limits().shards).then(|| self.tell_shard(shard, note, turn))
+    }
+
+    /// Handles a frame from a link if it is an offer.
+    #[cold]
+    pub fn receive_offer(&mut self, link: &Link, offer: &Message<'_>, turn: &mut Turn<'_>) -> Option<()> {
+        let publication = offer.publication;
         let mut words = str::from_utf8(publication.source().queues).ok()?.split(' ');
-        let (verb, ticket) = (
-            words.next().filter(|verb| [OFFER, RETRY, BACKLOG, IDLE, TAKEN, REFUSED].contains(verb))?,
-            words.next()?,
-        );
-        let (shard, task) = ticket.split_once('.')?;
-        let (shard, task): (ShardId, TaskId) = (shard.parse().ok()?, task.parse().ok()?);
+        let is_known = |verb: &&str| {
+            *verb == REPLAY || !link.is_gateway() && [OFFER, RETRY, BACKLOG, IDLE].contains(verb)
+        };
+        let (verb, ticket) = (words.next().filter(is_known)?, words.next()?);
+        read_ticket(ticket)?;
         turn.charge(RETAIN_STEPS);
         let causes = [(RETRY, Cause::Retry), (BACKLOG, Cause::Backlog), (IDLE, Cause::Idle)];
         let cause = causes.into_iter().find_map(|(word, cause)| (word == verb).then_some(cause));
-        if verb == TAKEN || verb == REFUSED {
-            let note = Note::OfferAnswered { link: publication.publisher, task, is_taken: verb == TAKEN };
-            return (usize::from(shard) < self.limits().shards).then(|| self.tell_shard(shard, note, turn));
-        }
         let (publication, name) =
             (Publication { deliveries: words.next()?.parse().ok()?, ..*publication }, words.next()?);
+        if verb == REPLAY {
+            let is_taken = self.take_replay(name, &Message { publication: &publication, ..*offer }, turn);
+            self.sinks.send_answer((link.id, publication.account), ticket, is_taken, turn);
+            return Some(());
+        }
         let named = words.next().and_then(|word| word.parse().ok());
         let named = named.filter(|&shard: &ShardId| usize::from(shard) < self.limits().shards);
         let (subject, subject_hash, match_set) =
@@ -265,4 +307,9 @@ impl Bus {
         }
         Some(())
     }
+}
+
+fn read_ticket(ticket: &str) -> Option<(ShardId, TaskId)> {
+    let (shard, task) = ticket.split_once('.')?;
+    shard.parse().ok().zip(task.parse().ok())
 }

@@ -9,8 +9,8 @@ use crate::bus::subscriptions::address_of;
 use crate::cluster::Role;
 use crate::cluster::ledger::{Holder, Topic};
 use crate::cluster::link::{
-    CapacityName, Link, LinkId, MQTT_STORE_GROUP, Place, REGISTRY_GROUP, REMOTE_GROUP, REPLY_GROUP,
-    RESERVED_GROUPS, SLOW_GROUP, STREAMS_GROUP, is_streams_group, permitted_group,
+    ACK_WEIGHT, CapacityName, Link, LinkId, MQTT_STORE_GROUP, Place, REGISTRY_GROUP, REMOTE_GROUP,
+    REPLY_GROUP, RESERVED_GROUPS, SLOW_GROUP, STREAMS_GROUP, is_streams_group, permitted_group,
 };
 use crate::cluster::notes::Note;
 use crate::control::ControlEvent;
@@ -187,7 +187,14 @@ impl Bus {
         let is_reply = group.is_some_and(|name| name.starts_with(REPLY_GROUP));
         let holder = if is_reply { Holder::Requester } else { Holder::Peer };
         let holder = holder(Rc::clone(&link), origin.clone());
-        let (interest, mut listed) = (PeerInterest { group: group.map(Rc::from), link, origin, weight }, 0);
+        let acknowledges = link.is_ringbolt && weight > ACK_WEIGHT;
+        let weight = if acknowledges { weight - ACK_WEIGHT } else { weight };
+        // A peer of 0.6.0 announces only the capacity of its own members.
+        let directory = &self.sinks.ack_groups.sharing.directory;
+        let has_site = |name: &str| directory.has_site(&(account, name.into()), pattern, Some(link.id));
+        let members = (weight, acknowledges || group.is_some_and(has_site));
+        let interest = PeerInterest { group: group.map(Rc::from), link, origin, weight, acknowledges };
+        let mut listed = 0;
         self.edit_router(account, pattern, turn, |router, pattern| {
             listed = router.set_peer(pattern, interest);
         });
@@ -195,7 +202,7 @@ impl Bus {
         let group = group.filter(|_| !is_reply);
         // A server with a registry has announced that group to its own leaf nodes for good.
         if group != Some(REGISTRY_GROUP) || self.registry.settings.is_none() {
-            self.announcer().record_interest(&Topic::new(account, pattern, group), &holder, weight, turn);
+            self.announcer().record_members(&Topic::new(account, pattern, group), &holder, members, turn);
         }
         if let Some(group) = group.filter(|_| weight > 0) {
             self.sinks.ack_groups.members_elsewhere(account, group);

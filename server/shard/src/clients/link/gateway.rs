@@ -5,7 +5,7 @@
 //! and sends its own `INFO` once `PONG` has proved its login.
 
 use super::regions::{REGION_COMMAND, receive_report};
-use super::{LinkClient, Outcome, PROTOCOL_VERSION, Phase};
+use super::{LinkClient, Outcome, PROTOCOL_VERSION, Phase, is_current};
 use crate::bus::Bus;
 use crate::bus::links::state::Job;
 use crate::cluster::gateway::{GatewayState, NameHash};
@@ -180,6 +180,7 @@ impl LinkClient {
             server_id: info.server_id.clone(),
             server_name: info.server_name.clone(),
             is_ringbolt: !info.ringbolt.is_empty(),
+            takes_ack_weights: is_current(&info.ringbolt),
             streams_group: Some(STREAMS_GROUP.to_owned()),
             takes_headers: info.headers,
             takes_traces: info.proto >= PROTOCOL_VERSION,

@@ -3,7 +3,7 @@
 //! The side that accepts sends `INFO`, the other answers with `CONNECT`, and a second `INFO` carries the
 //! account and its permissions.
 
-use super::{ADDED_HEADER_BYTES, LinkClient, Outcome, PROTOCOL_VERSION, Phase, check_release};
+use super::{ADDED_HEADER_BYTES, LinkClient, Outcome, PROTOCOL_VERSION, Phase, check_release, is_current};
 use crate::base::reserved::LOOP_PREFIX;
 use crate::bus::Bus;
 use crate::cluster::filter::Filter;
@@ -252,6 +252,7 @@ impl LinkClient {
             origin: info.cluster.clone(),
             remote_account: info.remote_account.clone(),
             is_ringbolt,
+            takes_ack_weights: is_current(&info.ringbolt),
             shares_streams: false,
             node: None,
             takes_mqtt_claims: false,

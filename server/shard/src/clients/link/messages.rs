@@ -358,7 +358,8 @@ fn receive_reserved(link: &Link, message: &Message<'_>, bus: &mut Bus, turn: &mu
             || !link.is_gateway()
                 && (bus.receive_registry_frame(link, queues, whole, turn)
                     || bus.receive_claim(link, queues, whole, turn)
-                    || bus.receive_offer(publication, turn).is_some()))
+                    || bus.receive_offer_answer(link.id, queues, turn).is_some())
+            || bus.receive_offer(link, message, turn).is_some())
 }
 
 /// Whether an event has come from another cluster to one with its own tasks, which may have the same ids.

@@ -91,6 +91,11 @@ impl<T: Into<String>> From<T> for Fault {
 
 type Outcome = Result<(), Fault>;
 
+/// Whether the peer is a ringbolt server that is newer than the previous release.
+fn is_current(version: &str) -> bool {
+    !version.is_empty() && !version.starts_with("0.6.")
+}
+
 /// Refuses a peer that is older than the previous release. `version` is empty for nats-server.
 fn check_release(version: &str) -> Outcome {
     let minor = version.strip_prefix("0.").and_then(|rest| rest.split('.').next()?.parse::<u32>().ok());

@@ -246,6 +246,9 @@ impl LinkClient {
             (Op::Message(head, payload), Phase::Established) => {
                 self.message(&head, (payload, backing), (b"", b""), bus, turn);
             }
+            (Op::Message(head, _), Phase::Outbound) => {
+                bus.receive_offer_answer(self.id(bus), head.queues, turn).ok_or_else(|| self.unexpected())?;
+            }
             (Op::Interest(interest), Phase::Established | Phase::Outbound) => {
                 self.interest(&interest, bus, turn)?;
             }

@@ -4,7 +4,7 @@
 //! both answers, it chooses a free place in the pool and names it in its own `INFO`.
 
 use super::gateway::endpoints;
-use super::{LinkClient, Outcome, PROTOCOL_VERSION, Phase};
+use super::{LinkClient, Outcome, PROTOCOL_VERSION, Phase, is_current};
 use crate::bus::Bus;
 use crate::cluster::filter::Filter;
 use crate::cluster::gateway::{GatewayState, NameHash};
@@ -198,6 +198,7 @@ impl LinkClient {
             server_id: self.info.server_id.clone(),
             server_name: self.info.server_name.clone(),
             is_ringbolt: !self.info.ringbolt.is_empty(),
+            takes_ack_weights: is_current(&self.info.ringbolt),
             takes_mqtt_claims: self.peer_has_mqtt && matches!(place, Place::Only | Place::Pooled(0)),
             shares_streams: self.info.stream_node.and(bus.sinks.links.channels.node).is_some(),
             node: self.info.stream_node.map(NodeId),

@@ -32,12 +32,13 @@ fn random_origin(site: &mut Site, server_id: &str) -> String {
 
 fn random_queues(site: &mut Site, origin: &str) -> Vec<u8> {
     let visited = "f00 ".repeat(site.pick(&[0, 1, 127, 128, 200]));
-    let mut queues = match site.below(6) {
+    let mut queues = match site.below(7) {
         0 => format!("w $RB.for.{origin}"),
         1 => format!("$RB.registry $RB.for.{origin}"),
         2 => format!("$RB.result {origin}"),
         3 => format!("$RB.search w {visited}0 $RB.for.{origin}"),
         4 => format!("$RB.search {} {visited}0", site.pick(&["w", "x", "$RB.streams", "w;ack;key="])),
+        5 => format!("$RB.replay 0.1 0 {} $RB.for.{origin}", site.pick(&["w", "x", "$RB.streams"])),
         _ => "$RB.streams $RB.only".to_owned(),
     }
     .into_bytes();
