@@ -218,7 +218,9 @@ impl Bus {
     /// Dead-letters a message that had no recipient.
     #[cold]
     pub fn dead_letter_unroutable(&mut self, message: &Message<'_>, turn: &mut Turn<'_>) {
-        let task = Task::of(message, Key::NOTHING, turn.now);
+        let copy = self.sinks.with_origin(message.publication, turn);
+        let publication = &copy.as_ref().map_or(*message.publication, |copy| copy.of(message.publication));
+        let task = Task::of(&Message { publication, ..*message }, Key::NOTHING, turn.now);
         self.sinks.ack_groups.unpublished.expect(&task);
         self.dead_letter(DeadLetterReason::Unroutable, Box::new(task), turn);
         self.sinks.pause_for_dead_letters(message.publication.publisher.connection, turn);

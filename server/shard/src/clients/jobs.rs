@@ -86,9 +86,11 @@ impl Sender {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> Option<Marked<'a>> {
-        if !self.may_need_origin(publication, has_echo, bus)
-            || !bus.is_answered_elsewhere(publication.account, publication.subject, turn)
-        {
+        // The replay of a dead letter may bring it to a group that does not exist yet.
+        let is_needed = publication.header_options.dead_letter_if_unroutable
+            || self.may_need_origin(publication, has_echo, bus)
+                && bus.is_answered_elsewhere(publication.account, publication.subject, turn);
+        if !is_needed {
             return None;
         }
         let requester = self.requester(publication.reply, turn);

@@ -148,6 +148,21 @@ fn a_job_that_passes_a_denied_member_keeps_its_result_private() {
     }
 }
 
+#[test]
+fn a_replayed_job_keeps_its_result_private() {
+    for mut site in Site::each(&Hop::ALL, |_| {}) {
+        let other = site.client(FAR, "A", "SUB inbox.* 1\r\n");
+        let requester = site.near_client("a", "SUB inbox.1 1\r\n");
+        site.say(requester, &publish("j.a inbox.1", "Ringbolt-Unroutable: dead-letter", ""));
+        let (worker, near) = (site.client(FAR, "A", "SUB j.* w;ack 1\r\n"), site.near);
+        site.run(SECOND);
+        site.replay_dead_letters(near);
+        site.echo_jobs(worker, SECOND);
+        site.exactly(1, requester);
+        assert!(site.messages(other).is_empty());
+    }
+}
+
 /// Publishes numbered messages at both ends, and expects that the member gets all of them in order.
 #[track_caller]
 fn expect_order(site: &mut Site, subject: &str, member: Socket) {
