@@ -323,9 +323,15 @@ impl FanOut<'_> {
         message: &impl Deliverable,
         turn: &mut Turn<'_>,
     ) -> bool {
-        // If all are denied, the chosen one searches on other servers, or counts the drop.
-        let part =
-            self.sinks.permitted_part(group, message.address(), turn).filter(|part| part.members() > 0);
+        let mut part = self.sinks.permitted_part(group, message.address(), turn);
+        // If all are denied, the message leaves from this shard, like those that have drawn another server.
+        // Without one, the chosen member counts the drop.
+        if let Some(nobody) = part.take_if(|part| part.members() == 0)
+            && self.sinks.replay == Replay::No
+            && let Some(taken) = message.search(self, (match_set, &nobody), turn)
+        {
+            return taken;
+        }
         self.draw_member((match_set, part.as_ref().unwrap_or(group)), message, turn)
     }
 

@@ -31,8 +31,8 @@ fn tag_of(server_id: &str) -> String {
 }
 
 impl FanOut<'_> {
-    /// Starts a search if a local member may not receive the message. Returns whether the message is on its
-    /// way.
+    /// Starts a search if a local member may not receive the message, or on other servers if `group` is
+    /// empty. Returns whether the message is on its way.
     #[cold]
     pub fn start_search(
         &mut self,
@@ -47,10 +47,11 @@ impl FanOut<'_> {
         };
         // A durable group chooses its members itself.
         let may_move = !message.publication.header_options.is_trace && !message.subject.starts_with(GROUPS);
-        if !has_others || !may_move || !group.local.iter().any(is_denied) {
+        if !has_others || !may_move || group.members() > 0 && !group.local.iter().any(is_denied) {
             return None;
         }
-        let mut search = Search { group: &group.name, ..Search::default() };
+        let tried = if group.members() == 0 { ShardSet::ALL } else { ShardSet::default() };
+        let mut search = Search { group: &group.name, tried, ..Search::default() };
         search.tried.insert(self.sinks.own);
         Some(self.search(search, match_set, (message, message), turn))
     }

@@ -196,6 +196,27 @@ fn denied_members_on_other_shards_do_not_reorder_the_messages_of_a_group() {
 }
 
 #[test]
+fn denied_members_on_the_server_of_the_publisher_do_not_reorder_the_messages_of_a_group() {
+    let prepare = |world: &mut World| {
+        add_denied_user(world);
+        (world.shards_min, world.shards_max) = (4, 4);
+    };
+    for mut site in Site::each(&[Hop::Route, Hop::Leaf, Hop::Gateway], prepare) {
+        let numbers = Vec::from_iter((0..24).map(|number| number.to_string()));
+        let text: String = numbers.iter().map(|number| publish("j.hidden", "", number)).collect();
+        for group in ["plain", "acks;ack;prefetch=99"] {
+            let subscription = format!("SUB j.* {group} 1\r\n");
+            let denied = [(); 6].map(|()| site.near_client("denied", &subscription));
+            let permitted = site.client(FAR, "A", &subscription);
+            site.near_client("A", &text);
+            let received = site.exactly(24, permitted).into_iter().map(|message| message.body);
+            assert_eq!(Vec::from_iter(received), numbers, "{group}");
+            denied.into_iter().chain([permitted]).for_each(|client| site.close(client));
+        }
+    }
+}
+
+#[test]
 fn the_choice_of_a_shard_follows_the_permissions_of_its_members_through_reloads() {
     for mut site in Site::each(&[Hop::Shard], |_| {}) {
         let without_user = site.access.clone();
