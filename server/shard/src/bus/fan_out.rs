@@ -323,9 +323,15 @@ impl FanOut<'_> {
         message: &impl Deliverable,
         turn: &mut Turn<'_>,
     ) -> bool {
-        // If all are denied, the chosen one searches on other servers, or counts the drop.
-        let part =
-            self.sinks.permitted_part(group, message.address(), turn).filter(|part| part.members() > 0);
+        let mut part = self.sinks.permitted_part(group, message.address(), turn);
+        // If all are denied, the message leaves from this shard, like those that have drawn another server.
+        // Without one, the chosen member counts the drop.
+        if let Some(nobody) = part.take_if(|part| part.members() == 0)
+            && self.sinks.replay == Replay::No
+            && let Some(taken) = message.search(self, (match_set, &nobody), turn)
+        {
+            return taken;
+        }
         self.draw_member((match_set, part.as_ref().unwrap_or(group)), message, turn)
     }
 
@@ -522,7 +528,7 @@ impl FanOut<'_> {
         turn: &mut Turn<'_>,
     ) -> bool {
         if let Some(message) = message.published()
-            && self.sinks.holds_replay(&group.name, message, turn)
+            && self.sinks.holds_replay((match_set, &group.name), message, turn)
             && !(group.remote.is_empty() && match_set.peers.of(Some(&group.name)).is_empty())
         {
             return self.sinks.keep_for(&group.name, message, turn);

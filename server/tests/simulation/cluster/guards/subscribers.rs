@@ -148,6 +148,21 @@ fn a_job_that_passes_a_denied_member_keeps_its_result_private() {
     }
 }
 
+#[test]
+fn a_replayed_job_keeps_its_result_private() {
+    for mut site in Site::each(&Hop::ALL, |_| {}) {
+        let other = site.client(FAR, "A", "SUB inbox.* 1\r\n");
+        let requester = site.near_client("a", "SUB inbox.1 1\r\n");
+        site.say(requester, &publish("j.a inbox.1", "Ringbolt-Unroutable: dead-letter", ""));
+        let (worker, near) = (site.client(FAR, "A", "SUB j.* w;ack 1\r\n"), site.near);
+        site.run(SECOND);
+        site.replay_dead_letters(near);
+        site.echo_jobs(worker, SECOND);
+        site.exactly(1, requester);
+        assert!(site.messages(other).is_empty());
+    }
+}
+
 /// Publishes numbered messages at both ends, and expects that the member gets all of them in order.
 #[track_caller]
 fn expect_order(site: &mut Site, subject: &str, member: Socket) {
@@ -175,6 +190,27 @@ fn denied_members_on_other_shards_do_not_reorder_the_messages_of_a_group() {
             let denied = [(); 6].map(|()| site.near_client("denied", &subscription));
             let permitted = site.near_client("A", &subscription);
             expect_order(&mut site, if group == "push" { "s" } else { "j.hidden" }, permitted);
+            denied.into_iter().chain([permitted]).for_each(|client| site.close(client));
+        }
+    }
+}
+
+#[test]
+fn denied_members_on_the_server_of_the_publisher_do_not_reorder_the_messages_of_a_group() {
+    let prepare = |world: &mut World| {
+        add_denied_user(world);
+        (world.shards_min, world.shards_max) = (4, 4);
+    };
+    for mut site in Site::each(&[Hop::Route, Hop::Leaf, Hop::Gateway], prepare) {
+        let numbers = Vec::from_iter((0..24).map(|number| number.to_string()));
+        let text: String = numbers.iter().map(|number| publish("j.hidden", "", number)).collect();
+        for group in ["plain", "acks;ack;prefetch=99"] {
+            let subscription = format!("SUB j.* {group} 1\r\n");
+            let denied = [(); 6].map(|()| site.near_client("denied", &subscription));
+            let permitted = site.client(FAR, "A", &subscription);
+            site.near_client("A", &text);
+            let received = site.exactly(24, permitted).into_iter().map(|message| message.body);
+            assert_eq!(Vec::from_iter(received), numbers, "{group}");
             denied.into_iter().chain([permitted]).for_each(|client| site.close(client));
         }
     }
