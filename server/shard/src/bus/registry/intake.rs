@@ -233,6 +233,8 @@ impl Bus {
                 self.requests.track_if_requested(publication, self.sinks.limits.requests_bytes_max(), turn);
             }
         } else if options.dead_letter_if_unroutable && self.accounts.has(asker.account) {
+            let header_options = &HeaderOptions { requester: requester_of(asker), ..options };
+            let publication = &Publication { header_options, ..*publication };
             self.dead_letter_unroutable(&Message { subject: &call.subject, publication }, turn);
         } else {
             turn.counters.add(Counter::NoResponders, 1);
@@ -253,12 +255,10 @@ impl Bus {
         let number = if is_listening { self.follow_call(asker, choice, publication, turn) } else { None };
         // The agent may be an ack group, which forwards its result with the caller's permissions. The result
         // returns through the caller's connection, whose shard follows the call.
-        let behind = asker.reply.as_deref().map(|reply| split_reply(reply).0);
-        let behind = behind.filter(|behind| is_listening && !(asker.may_publish_reply && behind.is_empty()));
-        let marked = behind.and_then(|behind| {
+        let requester = Some(requester_of(asker)).filter(|own| is_listening && own.is_private());
+        let marked = requester.and_then(|requester| {
             let subjects = &mut self.accounts.namespace(asker.account).subjects;
             let subject = subjects.resolve_relaxed(choice.subject.as_bytes())?;
-            let requester = Requester { is_publisher: true, behind };
             Some(self.mark(&Publication { subject, ..*publication }, requester, turn))
         });
         let publication = &marked.as_ref().map_or(*publication, |marked| marked.of(publication));
@@ -324,4 +324,11 @@ impl Bus {
             self.send_to_client(asker.client.connection, reply, publication, turn);
         }
     }
+}
+
+/// Who may receive the result of a call.
+fn requester_of(asker: &Asker) -> Requester<'_> {
+    let behind = asker.reply.as_deref().map(|reply| split_reply(reply).0);
+    let behind = behind.filter(|behind| !(asker.may_publish_reply && behind.is_empty()));
+    behind.map_or(Requester::ANYONE, |behind| Requester { is_publisher: true, behind })
 }

@@ -163,6 +163,22 @@ fn a_replayed_job_keeps_its_result_private() {
     }
 }
 
+#[test]
+fn a_replayed_call_keeps_its_result_private() {
+    for mut site in Site::each(&[Hop::Shard, Hop::Route], |_| {}) {
+        let other = site.client(FAR, "A", "SUB inbox.* 1\r\n");
+        let caller = site.near_client("a", "SUB inbox.1 1\r\n");
+        site.say(caller, &publish("$REG.call.echo inbox.1", "Ringbolt-Unroutable: dead-letter", ""));
+        site.run(5 * SECOND);
+        let (worker, near) = (site.client(FAR, "A", "SUB $REG.call.echo w;ack 1\r\n"), site.near);
+        site.run(SECOND);
+        site.replay_dead_letters(near);
+        site.echo_jobs(worker, SECOND);
+        site.exactly(1, caller);
+        assert!(site.messages(other).is_empty());
+    }
+}
+
 /// Publishes numbered messages at both ends, and expects that the member gets all of them in order.
 #[track_caller]
 fn expect_order(site: &mut Site, subject: &str, member: Socket) {
