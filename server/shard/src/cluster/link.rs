@@ -39,6 +39,10 @@ pub const REMOTE_GROUP: &str = "$RB.remote.";
 /// The group in which MQTT stores are announced, and in which their frames are sent.
 pub const MQTT_STORE_GROUP: &str = "$RB.mqtt.store";
 
+/// Stands in the queue list of a replayed job for the groups that get it by an offer. A peer that maps the
+/// subject then does not choose groups itself.
+pub const OFFERED_GROUPS: &str = "$RB.offered";
+
 /// Added to the weight of a queue group whose members include those of an in-memory ack group. Unlike their
 /// capacity, this travels as far as their interest.
 pub const ACK_WEIGHT: u32 = 1 << 29;

@@ -98,3 +98,19 @@ fn route_permissions_apply_to_the_subject_that_the_first_node_has_mapped() {
         assert_eq!(world.subjects(client), expected.as_slice());
     }
 }
+
+#[test]
+fn a_job_that_a_leaf_node_replays_enters_the_group_of_a_hub_that_maps_it_once() {
+    for mut world in World::each(2) {
+        world.start(1, &leaf(hub(1), 0));
+        world.client(1, "", &publish("jobs.old", "Ringbolt-Unroutable: dead-letter", ""));
+        world.map("jobs.old", "jobs.new");
+        world.start(0, &hub(0));
+        world.run(5 * SECOND);
+        let clients = ["g;ack", ""].map(|group| world.client(0, "", &format!("SUB jobs.* {group} 1\r\n")));
+        world.run(SECOND);
+        world.replay_dead_letters(1);
+        world.run(SECOND);
+        assert_eq!(clients.map(|client| world.subjects(client)), [["jobs.new"]; 2]);
+    }
+}

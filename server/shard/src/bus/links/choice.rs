@@ -8,7 +8,8 @@ use crate::budget::steps::{MEMBER_STEPS, steps_of, steps_of_text};
 use crate::bus::fan_out::{Deliverable, FanOut};
 use crate::cluster::Role;
 use crate::cluster::link::{
-    LINE_BYTES_MAX, Link, REPLY_GROUP, RESERVED_GROUPS, SLOW_GROUP, STREAMS_GROUP, is_streams_group,
+    LINE_BYTES_MAX, Link, OFFERED_GROUPS, REPLY_GROUP, RESERVED_GROUPS, SLOW_GROUP, STREAMS_GROUP,
+    is_streams_group,
 };
 use crate::event::turn::Turn;
 use crate::message::{Message, parsed_prefix, steps_of_header_parsing};
@@ -91,6 +92,7 @@ impl FanOut<'_> {
                 }
                 if self.sinks.holds_replay((match_set, name), message, turn) {
                     taken |= self.start_replay((match_set, name), message, turn);
+                    self.name_offered_group((match_set, name), &mut chosen, message, turn);
                     continue;
                 }
             }
@@ -140,6 +142,24 @@ impl FanOut<'_> {
             taken |= self.send_gateway_replies(match_set, &mut chosen, local, message, turn);
         }
         taken | self.send_to_chosen(&mut chosen, local, message, turn)
+    }
+
+    /// Marks the plain copy of a replayed job for a leaf link on which a publish would name this group.
+    #[cold]
+    fn name_offered_group<'m>(
+        &self,
+        (match_set, name): (&'m MatchSet, &str),
+        chosen: &mut Chosen<'m>,
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        let (source, peers) = (message.publication.source(), match_set.peers.of(Some(name)));
+        let able = Vec::from_iter(peers.iter().filter(|peer| source.reaches(peer, message.subject)));
+        let link = self.draw(match_set.group(name).map_or(0, GroupMatch::members), &able, None, turn);
+        let is_needed =
+            |link: &&Link| link.is_leaf() && link.takes_ack_weights && chosen.contains(&(*link, ""));
+        let link = link.filter(is_needed);
+        chosen.extend(link.zip(Some(OFFERED_GROUPS)));
     }
 
     /// Sends a durable group's delivery to one member on any node. Nobody else receives it.

@@ -7,7 +7,7 @@ use crate::base::reserved;
 use crate::budget::steps::steps_of_text;
 use crate::bus::Bus;
 use crate::bus::mappings::Mappable;
-use crate::cluster::link::{Link, RESERVED_GROUPS};
+use crate::cluster::link::{Link, OFFERED_GROUPS, RESERVED_GROUPS};
 use crate::event::turn::Turn;
 use crate::metrics::Counter;
 use crate::monitoring::incidents::quoted;
@@ -50,8 +50,10 @@ impl LinkClient {
                 turn.counters.add(Counter::PermissionViolations, 1);
                 return self.complain(line, bus, turn);
             }
-            let serves_all_groups =
-                is_changed && words(head.queues).all(|name| name.starts_with(RESERVED_GROUPS.as_bytes()));
+            let is_no_choice = |name: &[u8]| {
+                name.starts_with(RESERVED_GROUPS.as_bytes()) && name != OFFERED_GROUPS.as_bytes()
+            };
+            let serves_all_groups = is_changed && words(head.queues).all(is_no_choice);
             let (head, sender) = (
                 &Head { subject, header_bytes, ..*head },
                 if serves_all_groups { Sender::WithoutChoice } else { Sender::Peer },
