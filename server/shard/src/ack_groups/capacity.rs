@@ -79,7 +79,7 @@ impl Capacity {
         Capacity { members: 1, is_fast: true, ..Capacity::default() }
     }
 
-    /// The encoding is never 0, and is below 2^31. It is part of the protocol between servers.
+    /// The encoding is never 0, and is below `ACK_WEIGHT`. It is part of the protocol between servers.
     pub fn encode(self) -> u32 {
         debug_assert!((1..=MEMBERS_MAX).contains(&self.members), "member count out of range");
         let fields = [

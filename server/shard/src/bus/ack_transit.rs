@@ -175,6 +175,7 @@ impl FanOut<'_> {
 
 impl Bus {
     /// Keeps a replayed job that a peer offers, in the accounts in which a publish would reach its group.
+    /// Only plain members may be left, because the mark of a weight can outlast the others.
     pub(super) fn take_replay(&mut self, name: &str, offer: &Message<'_>, turn: &mut Turn<'_>) -> bool {
         let mut tasks = Vec::new();
         for (hop, onward) in self.ways_of_replay(name, offer, turn) {
@@ -200,10 +201,13 @@ impl Bus {
     }
 
     fn ways_of_replay(&mut self, name: &str, offer: &Message<'_>, turn: &mut Turn<'_>) -> Vec<(Hop, Onward)> {
+        if name.starts_with(RESERVED_GROUPS) || !self.sinks.ack_groups.accepts_acks {
+            return Vec::new();
+        }
         let first = Hop::first(offer.publication.account, offer.subject, offer.publication.reply);
         let mut imports = self.next_hops(&first, turn);
         imports.retain(|hop| hop.is_stream && hop.subject.len() <= TEXT_BYTES_MAX);
-        let (mut ways, mut acknowledges) = (Vec::new(), false);
+        let mut ways = Vec::new();
         for hop in std::iter::once(first).chain(imports) {
             let Some(namespace) = self.accounts.known_namespace(hop.account) else { continue };
             let Some(subject) = namespace.subjects.resolve_relaxed(hop.subject.as_bytes()) else { continue };
@@ -220,9 +224,6 @@ impl Bus {
                 }
                 None => continue,
             };
-            let publication = &Publication { account: hop.account, ..*offer.publication };
-            let message = &Message { subject: &hop.subject, publication };
-            acknowledges |= self.sinks.has_ack_members((match_set, name), message, turn);
             ways.push((hop, onward));
         }
         // Members on this server come before the peers of the exporting account, and those before the others.
@@ -231,6 +232,6 @@ impl Bus {
         } else if ways.first().is_some_and(|(_, onward)| *onward == Onward::ToAll) {
             ways.truncate(1);
         }
-        if acknowledges && self.sinks.ack_groups.accepts_acks { ways } else { Vec::new() }
+        ways
     }
 }

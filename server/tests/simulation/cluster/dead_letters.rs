@@ -5,7 +5,7 @@ use super::gateways::two_regions;
 use super::layouts::Layout;
 use super::work_sharing::work_off;
 use super::world::{SECOND, World, accounts, hub, leaf, member, publish, with_gateways};
-use ringbolt_server::sim::cluster::{Host, Socket};
+use ringbolt_server::sim::cluster::{Host, ROUTE_PORT, Socket};
 use ringbolt_shard::REPLAY_DEAD_LETTER;
 use ringbolt_shard::auth::{AccountLink, LinkKind, Mapping};
 use ringbolt_shard::metrics::Counter;
@@ -221,9 +221,11 @@ fn replay_all_to(world: &mut World, (from, owner): (Host, &str), to: Host, users
         done.iter_mut().zip(&members).for_each(|(done, &member)| *done += work_off(world, member).len());
         world.run(SECOND / 4);
     }
-    assert_eq!(done, vec![10; members.len()]);
+    // A full group on the replaying shard refuses the job, whose letter stays.
+    let left = world.take_dead_letters(from).len();
+    assert!(left == 0 || from == to, "{left}");
+    assert_eq!(done, vec![10 - left; members.len()]);
     assert_eq!(plain.map(|client| world.messages(client).len()), [10; 2]);
-    assert!(world.take_dead_letters(from).is_empty());
     members.into_iter().chain(plain).chain([publisher]).for_each(|client| world.close(client));
     world.run(SECOND);
 }
@@ -266,6 +268,51 @@ fn a_replayed_job_outlasts_a_member_in_another_region_that_leaves_before_it_arri
         assert_eq!(drain(&mut world, member) + world.take_dead_letters(0).len(), 3);
         assert_no_job_is_held(&mut world, 4);
     }
+}
+
+#[test]
+fn a_replayed_job_never_returns_to_the_server_that_it_came_from() {
+    for mut world in World::each(2) {
+        world.start(0, &hub(0));
+        (1..4).for_each(|host| world.start(host, &leaf(hub(host), host - 1)));
+        world.run(2 * SECOND);
+        let job = |key| publish("job", &format!("Ringbolt-Unroutable: dead-letter\r\nUser: {key}"), "");
+        world.client(1, "", &String::from_iter((0..24).map(job)));
+        let members = [0, 3].map(|host| world.client(host, "", "SUB job g;ack;prefetch=1;key=User 1\r\n"));
+        world.run(SECOND);
+        world.replay_dead_letters(1);
+        assert_eq!(members.map(|member| drain(&mut world, member)).iter().sum::<usize>(), 24);
+        assert_no_job_is_held(&mut world, 4);
+    }
+}
+
+#[test]
+fn a_replay_reaches_the_plain_members_that_remain_of_a_distant_ack_group() {
+    for mut world in World::each(2) {
+        two_regions(&mut world, |host, _| hub(host));
+        world.client(0, "", &publish("job", "Ringbolt-Unroutable: dead-letter", "").repeat(3));
+        let member = world.client(3, "", "SUB job g 1\r\nSUB job g;ack 2\r\nUNSUB 2\r\n");
+        world.run(SECOND);
+        world.replay_dead_letters(0);
+        world.run(SECOND);
+        assert_eq!(world.messages(member).len(), 3);
+        assert_no_job_is_held(&mut world, 4);
+    }
+}
+
+/// It passes on the weights of its leaf nodes, and would deliver each repetition of the unanswered offer.
+#[test]
+fn no_weight_makes_a_replay_an_offer_that_the_previous_release_does_not_know() {
+    let mut world = World::new(1);
+    world.cluster(1);
+    world.client(0, "", &publish("job", "Ringbolt-Unroutable: dead-letter", ""));
+    let peer = world.connect(0, ROUTE_PORT);
+    let fields = r#""server_id":"P","name":"P","ringbolt":"0.6.0","headers":true,"cluster":"c""#;
+    world.say(peer, &format!("CONNECT {{{fields}}}\r\nINFO {{{fields}}}\r\nRS+ $G job g 600000000\r\n"));
+    world.replay_dead_letters(0);
+    world.run(SECOND);
+    let text = world.text(peer);
+    assert!(text.contains("MSG $G job") && !text.contains("$RB.replay"), "{text}");
 }
 
 fn import_jobs(world: &mut World, to: u16) {

@@ -69,6 +69,9 @@ impl FanOut<'_> {
         if able.is_empty() {
             return Taker::Nobody;
         }
+        if onward != Onward::No {
+            self.sinks.keep_direction(&mut able, onward, message);
+        }
         let sites = able.iter().any(|peer| leads_on(peer)).then(|| self.sinks.ack_sites(name, message, turn));
         if let Some(sites) = &sites {
             // A nearer peer that leads only to other members would refuse it for ever.
@@ -150,6 +153,17 @@ impl FanOut<'_> {
 }
 
 impl Sinks {
+    /// A replayed job turns back only if nobody is ahead. Two servers could otherwise exchange it for ever.
+    #[cold]
+    fn keep_direction(&self, able: &mut Vec<&PeerInterest>, onward: Onward, message: &Message<'_>) {
+        let Some(from) = self.links.directory.get(&message.publication.publisher) else { return };
+        let (origin, is_imported) = (from.origin.as_bytes(), onward == Onward::ToLeaves);
+        let source = Source { link: Some(from), origin, is_imported, ..Source::LOCAL };
+        if able.iter().any(|peer| source.reaches(peer, message.subject)) {
+            able.retain(|peer| source.reaches(peer, message.subject));
+        }
+    }
+
     fn send_answer(
         &mut self,
         (link, account): (LinkId, AccountId),

@@ -187,7 +187,7 @@ impl Bus {
         let is_reply = group.is_some_and(|name| name.starts_with(REPLY_GROUP));
         let holder = if is_reply { Holder::Requester } else { Holder::Peer };
         let holder = holder(Rc::clone(&link), origin.clone());
-        let acknowledges = link.is_ringbolt && weight > ACK_WEIGHT;
+        let acknowledges = link.takes_ack_weights && weight > ACK_WEIGHT;
         let weight = if acknowledges { weight - ACK_WEIGHT } else { weight };
         // A peer of 0.6.0 announces only the capacity of its own members.
         let directory = &self.sinks.ack_groups.sharing.directory;
