@@ -189,6 +189,8 @@ fn start(
         if plan.streams {
             command.arg("--streams-directory").arg(node.folder.join("store"));
             command.args(["--cluster-expected-nodes", &plan.nodes.to_string()]);
+        } else if !may_lead_to_streams(&plan.flags) {
+            command.env("RINGBOLT_MQTT_AWAIT_STORE", "no");
         }
         command.args(&plan.flags).envs(logins.iter().cloned());
         children.push(command.spawn().map_err(|error| format!("cannot start {}: {error}", node.name))?);
@@ -206,6 +208,15 @@ fn start(
     wait_until(|| all.iter().all(|node| is_connected(node, &all, &plan)))
         .then_some(())
         .ok_or_else(|| format!("the nodes did not connect: see the logs in {}", directory.display()))
+}
+
+/// Whether the nodes' own settings could link them to other servers, or decide on that themselves.
+fn may_lead_to_streams(flags: &[String]) -> bool {
+    let keys = ["config", "leaf-remote-urls", "gateway-remote-urls", "cluster-routes", "mqtt-await-store"];
+    keys.iter().any(|key| {
+        flags.iter().any(|flag| flag.trim_start_matches('-').starts_with(key))
+            || std::env::var_os(format!("RINGBOLT_{}", key.to_uppercase().replace('-', "_"))).is_some()
+    })
 }
 
 /// The variables that give these links, named by their keys, a login.

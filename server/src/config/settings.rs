@@ -440,8 +440,9 @@ settings! {
             "JetStream domain of the hub that keeps the MQTT sessions of this leaf node.";
         mqtt_await_store: "auto|yes|no" = "auto", Normal Restart Public,
             "On a server without streams, acknowledge a QoS 1 or 2 message only once the other servers' \
-             stores have it. auto does so unless its links have shown that there is no store. With no, \
-             publishers go on during an outage, and a restart loses their messages.";
+             stores have it. auto does so with routes, gateways or a ringbolt hub. Set no if there is no \
+             store. If there is one, no lets publishers go on in an outage, and a restart loses their \
+             messages.";
         mqtt_store_timeout: "TIME" = "30s", Normal Restart Public,
             "Time that an MQTT client waits for an unavailable stream before it is disconnected.";
         mqtt_hello_timeout: "TIME" = "", Normal Restart Public,

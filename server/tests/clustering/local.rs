@@ -1,8 +1,10 @@
 //! `ringbolt-server cluster`.
 
+use crate::harness::mqtt::Mqtt;
 use crate::harness::raw_nats::RawNats;
 use crate::harness::server::{await_some, send_signal};
 use crate::identity::wire::Place;
+use ringbolt_server::sim::mqtt_client::{Login, Message};
 
 struct Local(Place);
 
@@ -43,6 +45,15 @@ fn local_cluster_starts_restarts_a_dead_node_and_stops() {
     drop((publisher, subscriber));
     assert_eq!(place.must("cluster stop"), "stopped 3 nodes\n");
     assert_eq!(column(&place.must("cluster status"), 1), ["stopped"; 3]);
+}
+
+#[test]
+fn a_local_cluster_without_streams_acknowledges_mqtt_messages() {
+    let Local(place) = &Local(Place::with(""));
+    place.must("cluster start 2 --port 0 -- --mqtt 127.0.0.1:0");
+    let ports: serde_json::Value = place.read("ringbolt-cluster/node2/ports").parse().expect("JSON");
+    let login = Login::new(ringbolt_protocol::mqtt::Version::V5, "");
+    Mqtt::connect(ports["mqtt"].as_str().expect("an address"), login).send(Message::new("t", "x", 1));
 }
 
 #[test]

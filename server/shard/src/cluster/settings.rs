@@ -159,16 +159,6 @@ pub struct RouteSettings {
     pub liveness: Liveness,
 }
 
-impl RouteSettings {
-    /// False for a seed whose routes list only itself, as far as the addresses tell.
-    pub fn names_another_server(&self) -> bool {
-        self.urls.iter().any(|Url { endpoint, .. }| {
-            let is_local = ["localhost", "127.0.0.1", "::1", &self.listen.host].contains(&&*endpoint.host);
-            !(is_local && endpoint.port == self.listen.port) && self.advertise.as_ref() != Some(endpoint)
-        })
-    }
-}
-
 impl Default for RouteSettings {
     fn default() -> RouteSettings {
         RouteSettings {

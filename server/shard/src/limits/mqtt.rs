@@ -25,7 +25,7 @@ pub struct MqttLimits {
     /// The replicas of a new store, or 0 for up to three.
     pub replicas: u8,
     /// Without streams, a message is acknowledged only once the other servers' stores have it. With `None`,
-    /// that holds unless the links have shown that there is no store.
+    /// that holds if the server has a link that could lead to a store.
     #[serde(skip)]
     pub awaits_store: Option<bool>,
     /// How long a client waits for a store that does not answer.

@@ -4,7 +4,7 @@ pub mod certificates;
 mod claims;
 pub mod leases;
 pub mod state;
-mod store_access;
+pub mod store_access;
 mod store_discovery;
 mod store_marks;
 pub mod store_peers;

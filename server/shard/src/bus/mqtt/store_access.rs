@@ -13,6 +13,10 @@ use crate::cluster::link::{Link, Place};
 use crate::event::turn::Turn;
 use std::rc::Rc;
 
+/// Why a server without streams does not acknowledge a message, for its log and its client.
+pub const NO_STORE: &str = "no server offers a store. Start one with streams and an MQTT listener, or set \
+                            mqtt_await_store to no if there is none";
+
 /// `place` names a cluster, a single server or a domain.
 pub(super) fn store_id(place: &str, account: &str) -> u64 {
     stable_hash(stable_hash(0, place.as_bytes()), account.as_bytes())

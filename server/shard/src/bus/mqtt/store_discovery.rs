@@ -1,16 +1,15 @@
 //! Announces this server's MQTT stores, and finds those of others.
 
 use super::store_access::MqttStores;
-use super::store_peers::{OUTAGE_NANOS_MAX, PeerStore, PeerStores, PresumedStore, StoreName, Way};
+use super::store_peers::{OUTAGE_NANOS_MAX, PeerStore, PresumedStore, StoreName, Way};
 use crate::base::ids::{AccountId, Nanos};
 use crate::base::random::stable_hash;
 use crate::base::reserved::MQTT_PEERS;
 use crate::budget::steps::MEMBER_STEPS;
 use crate::bus::Bus;
-use crate::bus::links::state::Links;
+use crate::cluster::Role;
 use crate::cluster::ledger::{Holder, Topic};
 use crate::cluster::link::{Link, MQTT_STORE_GROUP, Place};
-use crate::cluster::{Role, RouteSettings};
 use crate::event::turn::Turn;
 use std::rc::Rc;
 
@@ -44,6 +43,12 @@ impl<'b> MqttStores<'b> {
                 && !store.is_absent
                 && (!self.may_store(account) || name & 1 == 0 && own.is_some_and(|own| own != name))
         })
+    }
+
+    /// Whether all links have had their time to announce a store, and none has.
+    pub fn finds_none(&self, account: AccountId) -> bool {
+        let presumed = |name| self.mqtt.peers.presumed.get(&(account, name));
+        self.peers(account).all(|(name, _)| presumed(name).is_some_and(|presumed| presumed.is_silent))
     }
 
     /// The reachable store on which a server without one relies.
@@ -85,8 +90,9 @@ impl<'b> MqttStores<'b> {
                 ways.push((name_of(&remote.name, false), Way::Region(remote.name.clone())));
             }
         }
-        if is_bare && links.settings.routes.as_ref().is_some_and(RouteSettings::names_another_server) {
-            ways.push((name_of(&links.view.name.text, false), Way::Routes));
+        let is_only_dialled = links.settings.gateways.is_some() && ways.is_empty();
+        if is_bare && (links.settings.routes.is_some() || is_only_dialled) {
+            ways.push((name_of(&links.view.name.text, false), Way::Listener));
         }
         for remote in links.remotes_of(account).filter(|remote| awaits && !remote.is_hub) {
             ways.push((name_of(&remote.identity(), true), Way::Hub(remote.identity())));
@@ -101,30 +107,6 @@ impl<'b> MqttStores<'b> {
     }
 }
 
-impl PeerStores {
-    fn review_presumed(&mut self, links: &Links, turn: &mut Turn<'_>) {
-        turn.charge(self.presumed.len());
-        let is_for_routes = |presumed: &PresumedStore| matches!(presumed.way, Way::Routes);
-        let needs_route = self.knows_cluster && self.presumed.values().any(is_for_routes);
-        let route = needs_route.then(|| links.directory.values().find(|link| link.is_route())).flatten();
-        self.presumed.retain(|key, presumed| {
-            let Some(store) = self.all.get_mut(key) else { return false };
-            let link = match &presumed.way {
-                Way::Region(cluster) => links.outbound_to(cluster),
-                Way::Hub(remote) => self
-                    .spokes
-                    .iter()
-                    .find(|link| link.place == Place::Leaf(key.0) && link.leaf.remote == *remote),
-                Way::Routes => route,
-            };
-            presumed.linked_since = link.map(|_| presumed.linked_since.unwrap_or(turn.now));
-            store.is_absent = link.is_some_and(|link| !link.leads_to_mqtt_stores())
-                || presumed.linked_since.is_some_and(|at| turn.now.since(at) >= ANNOUNCEMENT_NANOS);
-            !store.is_absent
-        });
-    }
-}
-
 impl Bus {
     /// Has messages wait for the stores that the settings may lead to, because a server can start while its
     /// hub or another region is down. Call this at a login too, which may precede the next tick.
@@ -132,7 +114,7 @@ impl Bus {
         for (name, way) in self.mqtt_stores().configured_ways(account) {
             turn.charge(MEMBER_STEPS);
             if self.mqtt.peers.presume((account, name), turn.now) {
-                self.mqtt.peers.presumed.insert((account, name), PresumedStore { way, linked_since: None });
+                self.mqtt.peers.presumed.insert((account, name), PresumedStore::new(way));
             }
         }
     }
@@ -145,8 +127,41 @@ impl Bus {
         if self.mqtt.peers.expires_at.is_some_and(|at| at <= turn.now) {
             self.forget_unreachable_stores(turn);
         }
-        self.mqtt.peers.review_presumed(&self.sinks.links, turn);
+        self.review_presumed_stores(turn);
         self.review_own_stores(is_loaded, turn);
+    }
+
+    /// Silence does not prove that there is no store, because its servers may be down. So it ends the wait
+    /// only if the messages have another store.
+    fn review_presumed_stores(&mut self, turn: &mut Turn<'_>) {
+        for (account, name) in self.mqtt.peers.presumed.keys().copied().collect::<Vec<_>>() {
+            turn.charge(2);
+            let stores = self.mqtt_stores();
+            let has_other = stores.may_store(account) || stores.nearest_peer(account).is_some();
+            let (links, peers) = (&self.sinks.links, &mut self.mqtt.peers);
+            let Some(presumed) = peers.presumed.get_mut(&(account, name)) else { continue };
+            let link = match &presumed.way {
+                Way::Region(cluster) => links.outbound_to(cluster),
+                Way::Hub(remote) => peers
+                    .spokes
+                    .iter()
+                    .find(|link| link.place == Place::Leaf(account) && link.leaf.remote == *remote),
+                Way::Listener => None,
+            };
+            let has_answers = peers.knows_cluster || links.settings.routes.is_none();
+            let is_linked = link.is_some() || matches!(presumed.way, Way::Listener) && has_answers;
+            presumed.linked_since = is_linked.then(|| presumed.linked_since.unwrap_or(turn.now));
+            presumed.is_silent =
+                presumed.linked_since.is_some_and(|at| turn.now.since(at) >= ANNOUNCEMENT_NANOS);
+            let is_absent =
+                presumed.is_silent && has_other || link.is_some_and(|link| !link.leads_to_mqtt_stores());
+            match peers.get(account, name) {
+                Some(_) if !is_absent => continue,
+                Some(store) => store.is_absent = true,
+                None => {}
+            }
+            peers.presumed.remove(&(account, name));
+        }
     }
 
     /// Call this before a write too: the first one of a server or of an account may precede the next tick.
@@ -204,7 +219,7 @@ impl Bus {
             if let Some((_, way)) = ways.into_iter().find(|&(other, _)| other == name) {
                 store.changed_at = turn.now;
                 if !store.is_absent && self.mqtt_stores().may_store(account) {
-                    let presumed = PresumedStore { way, linked_since: None };
+                    let presumed = PresumedStore::new(way);
                     self.mqtt.peers.presumed.insert((account, name), presumed);
                 }
                 return true;

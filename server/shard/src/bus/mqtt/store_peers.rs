@@ -43,7 +43,8 @@ pub(super) enum Way {
     Region(String),
     /// The first address of a hub.
     Hub(String),
-    Routes,
+    /// The routes, or the regions that dial this one.
+    Listener,
 }
 
 /// A store that has not been announced yet. Copies wait for it meanwhile.
@@ -51,6 +52,14 @@ pub(super) enum Way {
 pub(super) struct PresumedStore {
     pub way: Way,
     pub linked_since: Option<Nanos>,
+    /// The link has had its time to announce a store.
+    pub is_silent: bool,
+}
+
+impl PresumedStore {
+    pub fn new(way: Way) -> PresumedStore {
+        PresumedStore { way, linked_since: None, is_silent: false }
+    }
 }
 
 impl PeerStore {

@@ -6,6 +6,7 @@ use super::state::{ChangeStage, Defining};
 use crate::base::ids::Nanos;
 use crate::budget::memory_accounting::MemoryKind;
 use crate::bus::Bus;
+use crate::bus::mqtt::store_access::NO_STORE;
 use crate::bus::mqtt::store_requests::{FailedRequest, Failure, GROUP_KEY, StoreAnswer};
 use crate::event::turn::Turn;
 use ringbolt_protocol::mqtt::{Reason, Violation};
@@ -91,7 +92,15 @@ impl MqttClient {
         if let Some(session) = self.session.as_mut().filter(|_| request != FailedRequest::Read) {
             session.is_lost = true;
         }
-        self.refuse(if is_refusal { REFUSED } else { UNAVAILABLE }, bus, turn);
+        let (stores, account) = (bus.mqtt_stores(), self.sender.account);
+        let violation = if is_refusal {
+            REFUSED
+        } else if stores.awaits_peer(account) && stores.nearest_peer(account).is_none() {
+            Violation::new(Reason::UNAVAILABLE, NO_STORE)
+        } else {
+            UNAVAILABLE
+        };
+        self.refuse(violation, bus, turn);
     }
 
     /// Whether the store has all changes of the session and its consumers.

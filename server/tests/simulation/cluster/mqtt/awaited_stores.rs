@@ -1,8 +1,8 @@
 //! A server without streams acknowledges only what every store has.
 
 use super::device::{Device, Site, v5};
-use super::regions::{EAST, ROUTED, WEST, expect_retained, isolate, regions, resume, send, session};
-use crate::simulation::cluster::world::{SECOND, World, hub, leaf, member};
+use super::regions::{EAST, ROUTED, WEST, expect_retained, isolate, regions, resume, send, session, west};
+use crate::simulation::cluster::world::{SECOND, World, hub, leaf, member, with_gateways};
 use ringbolt_server::sim::cluster::Host;
 use ringbolt_server::sim::mqtt_client::Message;
 
@@ -131,40 +131,90 @@ fn a_member_without_streams_that_starts_alone_acknowledges_nothing() {
 
 #[test]
 fn members_without_streams_wait_for_the_routes_that_have_not_answered() {
-    for (site, mut world) in Site::worlds(&[Site::Cluster, Site::Routed], 1, |_| ()) {
+    for mut world in regions(1, |_| ()) {
         let world = &mut world;
-        if site == Site::Cluster {
-            session(world, 0, "offline", "t").leave(world);
-        }
-        site.hosts().iter().for_each(|&host| world.kill(host));
-        for host in [3, 4] {
-            let mut settings = member(host, "c", &[0, 1, 2, 3, 4]);
-            settings.routes.as_mut().expect("a member").expected_nodes = 5;
-            world.start(host, &settings);
-        }
+        session(world, WEST, "offline", "t").leave(world);
+        (0..4).for_each(|host| world.kill(host));
+        // East's store does not stand for that of West.
+        world.start(ROUTED, &west(ROUTED));
         world.run(10 * SECOND);
-        let mut device = Device::connect_to(world, 3, v5(""));
+        let mut device = Device::connect_to(world, ROUTED, v5(""));
         publish_unacknowledged(world, &mut device, "attempt");
-        device.ending(world);
-        site.hosts().iter().for_each(|&host| site.start(host, world));
-        world.run(20 * SECOND);
-        send(world, 3, Message::new("t", "kept", 1));
-        if site == Site::Cluster {
-            resume(world, 0, "offline").expect(world, "kept");
-        }
+        // A publisher that gives up early leaves the reason in the log too.
+        world.close(device.socket);
+        world.run(30 * SECOND);
+        assert!(world.logged("mqtt_await_store") > 0);
+    }
+}
+
+/// Expects a refusal that names the remedy, without a wait.
+#[track_caller]
+fn expect_no_store(world: &mut World, host: Host) {
+    let mut device = Device::connect_to(world, host, v5(""));
+    device.publish(Message::new("t", "attempt", 1));
+    device.transfer(world);
+    world.run(SECOND);
+    assert!(world.text(device.socket).contains("mqtt_await_store") && world.is_closed(device.socket));
+    assert!(world.logged("no server offers a store") > 0);
+}
+
+#[test]
+fn a_server_that_finds_only_servers_without_streams_acknowledges_nothing() {
+    for (_, mut world) in Site::worlds(&[Site::Cluster], 1, |_| ()) {
+        let world = &mut world;
+        let seeds: [&[Host]; 2] = [&[], &[3]];
+        let start_all = |world: &mut World| {
+            (0..3).for_each(|host| world.start(host, &member(host, "c", &[0, 1, 2, 3])));
+            world.run(20 * SECOND);
+        };
+        session(world, 0, "offline", "t").leave(world);
+        (0..3).for_each(|host| world.kill(host));
+        [3, 4].into_iter().zip(seeds).for_each(|(host, seeds)| world.start(host, &member(host, "c", seeds)));
+        world.start(LEAF, &leaf(hub(LEAF), 4));
+        world.run(10 * SECOND);
+        [3, 4, LEAF].into_iter().for_each(|host| expect_no_store(world, host));
+        let device = Device::connect_to(world, 3, v5("").with_will(Message::new("t", "will", 1)));
+        world.close(device.socket);
+        start_all(world);
+        [3, 4, LEAF].into_iter().for_each(|host| send(world, host, Message::new("t", "kept", 1)));
+        resume(world, 0, "offline").expect(world, "will kept kept kept");
     }
 }
 
 #[test]
-fn a_leaf_node_whose_hub_has_no_store_acknowledges_also_during_an_outage() {
-    for (_, mut world) in Site::worlds(&[Site::Bare], 2, |_| ()) {
+fn a_region_without_streams_waits_for_the_regions_that_dial_it() {
+    for (_, mut world) in Site::worlds(&[Site::Bare], 1, |_| ()) {
         let world = &mut world;
-        world.start(LEAF, &leaf(hub(LEAF), 0));
-        send(world, LEAF, Message::new("t", "linked", 1));
-        isolate(world, LEAF);
-        world.suspend(2 * 86_400 * SECOND);
-        world.run(2 * SECOND);
-        send(world, LEAF, Message::new("t", "apart", 1));
+        world.start(1, &with_gateways(hub(1), (1, "west"), &[]));
+        world.run(10 * SECOND);
+        expect_no_store(world, 1);
+        world.disks.entry(EAST).or_default();
+        world.start(EAST, &with_gateways(member(EAST, "east", &[EAST]), (EAST, "east"), &[("west", 1)]));
+        world.run(10 * SECOND);
+        send(world, 1, Message::new("t", "kept", 1).retained());
+        expect_retained(world, EAST, "t", "kept");
+    }
+}
+
+#[test]
+fn a_cluster_of_leaf_nodes_without_streams_needs_only_the_store_of_its_hub() {
+    for (_, mut world) in Site::worlds(&[Site::Single], 1, |_| ()) {
+        let world = &mut world;
+        session(world, 0, "offline", "t").leave(world);
+        (1..3).for_each(|host| world.start(host, &leaf(member(host, "edge", &[1]), 0)));
+        (1..3).for_each(|host| send(world, host, Message::new("t", &host.to_string(), 1)));
+        resume(world, 0, "offline").expect(world, "1 2");
+    }
+}
+
+#[test]
+fn servers_that_await_no_store_acknowledge_while_their_routes_and_hubs_are_down() {
+    for (_, mut world) in Site::worlds(&[Site::Bare], 1, |world| world.mqtt.awaits_store = Some(false)) {
+        let world = &mut world;
+        world.start(1, &leaf(member(1, "c", &[2]), 3));
+        let start = world.now;
+        send(world, 1, Message::new("t", "live", 1));
+        assert!(world.now.since(start) < SECOND);
     }
 }
 

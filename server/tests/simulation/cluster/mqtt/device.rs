@@ -38,6 +38,7 @@ impl Site {
         all.map(move |(site, mut world)| {
             (world.mqtt.is_enabled, world.events_per_check) = (true, 32);
             (0..3).for_each(|account| world.access.allow_streams(account, Some(AccountLimits::NONE)));
+            world.mqtt.awaits_store = (site == Site::Routed).then_some(false);
             prepare(&mut world);
             world.log.push(format!("{site:?}"));
             site.hosts().iter().for_each(|&host| site.start(host, &mut world));

@@ -62,8 +62,11 @@ fn properties_survive_routes_and_the_store() {
 
 #[test]
 fn requests_pass_between_mqtt_and_nats_across_routes_and_leaf_nodes() {
-    for (_, mut world) in Site::worlds(&Site::ALL, 2, |_| {}) {
+    for (site, mut world) in Site::worlds(&Site::ALL, 2, |_| {}) {
         let world = &mut world;
+        if site == Site::Bare {
+            world.mqtt.awaits_store = Some(false);
+        }
         world.start(5, &leaf(hub(5), 0));
         world.run(2 * SECOND);
         let [mqtt_host, nats_host] = world.pick(&[[5, 0], [0, 5]]);

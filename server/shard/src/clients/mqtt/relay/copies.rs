@@ -11,6 +11,7 @@ use super::transport::has_capacity;
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::budget::steps::{MEMBER_STEPS, steps_of};
 use crate::bus::Bus;
+use crate::bus::mqtt::store_access::NO_STORE;
 use crate::bus::mqtt::store_peers::{OUTAGE_NANOS_MAX, StoreName};
 use crate::bus::mqtt::store_relay::{COMMAND_SLOT, LEAF_SLOT, is_relay};
 use crate::bus::mqtt::store_requests::{FailedRequest, Failure, StoreAnswer, StoreRequest};
@@ -144,8 +145,8 @@ impl Copies {
         let is_strict = needs_confirmation(client, account, bus);
         let awaits_all = bus.mqtt_stores().awaits_peer(account);
         let has_acks = entries.iter().any(|entry| entry.prefix == QUEUED);
-        if is_strict && has_acks && stores.is_empty() {
-            report_failure(account, "mqtt_await_store is set, and no server offers a store", bus, turn);
+        if is_strict && has_acks && bus.mqtt_stores().finds_none(account) {
+            report_failure(account, NO_STORE, bus, turn);
             return release(client, account, bus);
         }
         let is_awaited = |&(name, is_behind): &(StoreName, bool)| {
@@ -188,10 +189,13 @@ impl Copies {
             self.waiters.keys().next().filter(|first| first.0 <= turn.now)
         {
             self.waiters.pop_first();
-            if needs_confirmation(client, account, bus) {
-                let why = "another server's store has not confirmed a message. If no server has streams, set \
-                           mqtt_await_store to no";
+            // The client may have given up first.
+            if bus.mqtt_stores().awaits_peer(account) {
+                let why = "another server's store has not confirmed a message. Check the routes, hubs and \
+                           regions, or set mqtt_await_store to no if none has a store";
                 report_failure(account, why, bus, turn);
+            }
+            if needs_confirmation(client, account, bus) {
                 self.take_back(account, serial, turn);
             }
             release(client, account, bus);
