@@ -8,10 +8,10 @@ use super::tickets::{CLUSTER_TIMEOUT_NANOS, Tickets};
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::budget::steps::{MEMBER_STEPS, steps_of};
 use crate::bus::mqtt::leases::Lease;
-use crate::bus::mqtt::store_peers::{OUTBOX_KEY, store_of_outbox};
+use crate::bus::mqtt::store_peers::{OUTBOX_KEY, StoreName, store_of_outbox};
 use crate::bus::mqtt::store_relay::{DUPLICATE, LEAF_SLOT, OUTBOX_SLOT, is_relay};
 use crate::bus::mqtt::store_requests::{GROUP_KEY, Page, PullEnd, PullEvent, StoreAnswer, StoreRequest};
-use crate::clients::mqtt::with_copies;
+use crate::clients::mqtt::{remove_copies, with_copies};
 use crate::metrics::Counter;
 use ringbolt_streams::codes::texts;
 use ringbolt_streams::mqtt_protocol::{RECORDS, RETAINED, STREAM};
@@ -34,7 +34,7 @@ enum Stage {
     Own,
     CreateStream,
     CreateKeeper,
-    /// Creates the write's outbox with this index.
+    /// Creates the write's outbox with this index, or only looks for it if its store may be given up.
     CreateOutbox(usize),
     /// Lists the consumers from this offset, to find the regions that an earlier run has discovered.
     FindOutboxes(usize),
@@ -88,6 +88,34 @@ impl Entry {
         let Some(whole) = with_copies(batch, outboxes, host.turn) else { return false };
         *batch = whole;
         true
+    }
+
+    /// The store of an outbox, if the outbox's removal gives it up.
+    fn dispensable_store(&self, index: usize, host: &ShardHost<'_, '_>) -> Option<StoreName> {
+        let store = store_of_outbox(&self.outboxes()[index]);
+        store.filter(|&store| host.bus.mqtt_stores().may_give_up(self.account, store))
+    }
+
+    fn ensure_outbox(&self, index: usize, host: &ShardHost<'_, '_>) -> Call {
+        match self.dispensable_store(index, host) {
+            Some(_) => Call::consumer_info(STREAM, &self.outboxes()[index]),
+            None => requests::create_outbox(&self.outboxes()[index]),
+        }
+    }
+
+    /// Starts a write again after it has found no such consumer.
+    fn without_consumer(mut self, host: &mut ShardHost<'_, '_>) -> Entry {
+        let Stage::CreateOutbox(index) = self.stage else {
+            return Entry { stage: Stage::CreateKeeper, ..self };
+        };
+        let name = self.dispensable_store(index, host);
+        if let Some(store) = name.and_then(|name| host.bus.mqtt.peers.get(self.account, name)) {
+            store.is_absent = true;
+        }
+        if let StoreRequest::Write { batch, .. } = &mut self.request {
+            remove_copies(batch, host.turn);
+        }
+        Entry { stage: Stage::Own, outboxes: None, ..self }
     }
 
     fn is_call(&self) -> bool {
@@ -272,7 +300,7 @@ impl MqttStore {
         let request = match (entry.stage, &entry.request) {
             (Stage::CreateStream, _) => Some(requests::create_stream(account, streams, host)),
             (Stage::CreateKeeper, _) => Some(requests::create_keeper()),
-            (Stage::CreateOutbox(index), _) => Some(requests::create_outbox(&entry.outboxes()[index])),
+            (Stage::CreateOutbox(index), _) => Some(entry.ensure_outbox(index, host)),
             (Stage::FindOutboxes(offset), _) => Some(requests::consumer_names(offset)),
             (Stage::FindConsumer, StoreRequest::Pull(pull)) => Some(Call::consumer_info(STREAM, &pull.key)),
             (Stage::VerifyWrite, StoreRequest::Write { record: Some((key, _)), .. })
@@ -463,7 +491,7 @@ impl MqttStore {
         let names = requests::names_in(body);
         host.turn.charge(4 * names.len());
         for store in names.iter().filter_map(|name| store_of_outbox(name)) {
-            host.bus.mqtt.peers.presume((entry.account, store), host.turn.now);
+            host.bus.mqtt.peers.recall((entry.account, store), host.turn.now);
         }
         let mut stage = Stage::FindOutboxes(offset + names.len());
         if names.last().is_none_or(|last| last.starts_with(|letter| letter > OUTBOX_KEY)) {
@@ -479,7 +507,7 @@ impl MqttStore {
             // A former leader may have stored a write that it reports as failed.
             (Problem::Passing, _) => return self.retry(Entry { is_repeated: true, ..entry }, why, host),
             (Problem::NoConsumer, StoreRequest::Write { .. }) => {
-                return self.queue(Entry { stage: Stage::CreateKeeper, ..entry });
+                return self.queue(entry.without_consumer(host));
             }
             (Problem::NoConsumer, StoreRequest::Define { patterns, .. }) if patterns.is_empty() => {
                 StoreAnswer::Defined

@@ -100,10 +100,12 @@ impl<'b> MqttStores<'b> {
         ways
     }
 
-    /// The name of a store's region, if the settings list it.
-    pub fn configured_region(&self, store: StoreName) -> Option<&'b str> {
-        let remotes = self.sinks.links.settings.gateways.iter().flat_map(|gateways| &gateways.remotes);
-        remotes.map(|remote| remote.name.as_str()).find(|name| name_of(name, false) == store)
+    /// Whether the removal of its outbox gives a store up. A listed region that is down always has one.
+    pub fn may_give_up(&self, account: AccountId, name: StoreName) -> bool {
+        let links = &self.sinks.links;
+        let mut remotes = links.settings.gateways.iter().flat_map(|gateways| &gateways.remotes);
+        self.mqtt.peers.all.get(&(account, name)).is_none_or(|store| store.is_absent || store.is_overdue)
+            && !remotes.any(|own| name_of(&own.name, false) == name && links.outbound_to(&own.name).is_none())
     }
 }
 
@@ -197,8 +199,7 @@ impl Bus {
         }
     }
 
-    /// What the settings lead to stays. A server with a store presumes such a region again, until that
-    /// connects without a store.
+    /// What the settings lead to stays, and so does a region that has had a store.
     fn forget_unreachable_stores(&mut self, turn: &mut Turn<'_>) {
         let expiry = |store: &PeerStore| {
             store.sources.is_empty().then_some(Nanos(store.changed_at.0 + OUTAGE_NANOS_MAX))
@@ -216,12 +217,10 @@ impl Bus {
             }
             turn.charge(MEMBER_STEPS);
             let ways = self.mqtt_stores().configured_ways(account);
-            if let Some((_, way)) = ways.into_iter().find(|&(other, _)| other == name) {
+            if store.is_region && !store.is_absent || ways.iter().any(|&(other, _)| other == name) {
                 store.changed_at = turn.now;
-                if !store.is_absent && self.mqtt_stores().may_store(account) {
-                    let presumed = PresumedStore::new(way);
-                    self.mqtt.peers.presumed.insert((account, name), presumed);
-                }
+                // Without the stream, the outbox has yet to be created.
+                store.is_overdue |= self.mqtt.stores.contains(&account);
                 return true;
             }
             if store.is_absent {
@@ -254,7 +253,8 @@ impl Bus {
         let peers = &mut self.mqtt.peers;
         peers.presumed.remove(&(account, name));
         let store = peers.all.entry((account, name)).or_default();
-        store.is_absent = false;
+        (store.is_absent, store.is_overdue) = (false, false);
+        store.is_region |= link.is_gateway();
         turn.charge(MEMBER_STEPS + store.sources.len());
         let source = (Rc::clone(&link), id);
         store.changed_at = turn.now;

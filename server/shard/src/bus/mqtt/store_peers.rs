@@ -5,8 +5,8 @@ use crate::cluster::link::Link;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// How long an unreachable store is remembered, unless the settings lead to it. A message waits in memory
-/// for as long.
+/// How long an unreachable store is remembered, unless it is a region's or the settings lead to it. A
+/// message waits in memory for as long.
 pub const OUTAGE_NANOS_MAX: u64 = 86_400 * 1_000_000_000;
 
 /// Names a store across restarts. A hub has one name for all stores that it reaches.
@@ -33,8 +33,11 @@ pub struct PeerStore {
     pub is_behind: bool,
     /// The store has refused the last write.
     pub is_refusing: bool,
-    /// The store was presumed, but its link has announced none.
+    /// The store was presumed, but its link has announced none. Or the operator has given it up.
     pub is_absent: bool,
+    pub(super) is_region: bool,
+    /// The store has been unreachable for a day, or since this server's start.
+    pub(super) is_overdue: bool,
 }
 
 /// A link in the settings, which may lead to a store.
@@ -92,13 +95,21 @@ pub struct PeerStores {
 
 impl PeerStores {
     /// Has copies wait for a store that has not announced itself. Returns false if it is known already.
-    pub fn presume(&mut self, key: (AccountId, StoreName), now: Nanos) -> bool {
+    pub(super) fn presume(&mut self, key: (AccountId, StoreName), now: Nanos) -> bool {
         let is_new = !self.all.contains_key(&key);
         if is_new {
             self.all.insert(key, PeerStore { changed_at: now, ..PeerStore::default() });
             self.expires_at.get_or_insert(Nanos(now.0 + OUTAGE_NANOS_MAX));
         }
         is_new
+    }
+
+    /// Notes a region for which this server's store has an outbox.
+    pub fn recall(&mut self, key: (AccountId, StoreName), now: Nanos) {
+        let is_new = self.presume(key, now);
+        let store = self.all.get_mut(&key).expect("it is presumed");
+        store.is_region = true;
+        store.is_overdue |= is_new;
     }
 
     /// The links to the hubs that may have stores.

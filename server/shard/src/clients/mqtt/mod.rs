@@ -38,6 +38,6 @@ pub use client::MqttClient;
 pub use leases::Leases;
 pub use orphans::Orphans;
 pub use record::after_jump;
-pub use relay::{Relay, with_copies};
+pub use relay::{Relay, remove_copies, with_copies};
 pub use sparkplug::publish_certificates;
 pub use withdrawals::Withdrawals;

@@ -71,7 +71,8 @@ impl Stream {
         let consumer = &self.machine.consumers.all[key];
         let queued = waiting(consumer);
         if !consumer.config.metadata.contains_key(QUEUED_MAX) {
-            return consumer.config.is_outbox() && queued > 0;
+            // Even an empty outbox is the only record of a region that was discovered.
+            return consumer.config.is_outbox();
         }
         let subjects = &self.machine.messages.subjects;
         if !subjects.is_sorted() {

@@ -11,6 +11,7 @@ use ringbolt_server::sim::cluster::Host;
 use ringbolt_server::sim::mqtt_client::Message;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_streams::{AccountLimits, Sizes};
+use std::iter::repeat;
 
 const NORTH: Host = 6;
 const HOUR: u64 = 3600 * SECOND;
@@ -311,29 +312,99 @@ fn a_leaf_node_counts_and_passes_a_message_that_its_hub_cannot_copy() {
     }
 }
 
+fn pass_a_day(world: &mut World) {
+    for _ in 0..10 {
+        world.suspend(3 * HOUR);
+        world.run(SECOND);
+    }
+}
+
+fn restart_east(world: &mut World) {
+    world.kill(EAST);
+    start_east(world);
+    world.run(5 * SECOND);
+}
+
 #[test]
-fn a_configured_region_gets_its_copies_after_days_and_a_discovered_one_those_until_it_is_given_up() {
+fn configured_and_discovered_regions_get_their_copies_after_days() {
     for mut world in east_and_north() {
         let world = &mut world;
         isolate(world, EAST);
         for day in ["1", "2", "3"] {
+            pass_a_day(world);
             for host in [EAST, NORTH] {
                 send(world, host, Message::new(&format!("from/{host}/{day}"), day, 1).retained());
-            }
-            for _ in 0..10 {
-                world.suspend(3 * HOUR);
-                world.run(SECOND);
             }
         }
         world.heal();
         world.run(60 * SECOND);
         expect_retained(world, EAST, "from/6/+", "1 2 3");
-        assert!(world.logged("gets no copies until it returns") > 0);
-        send(world, EAST, Message::new("from/4/4", "4", 1).retained());
-        // A shard that writes for the first time finds the outbox, and fills it for another day.
-        for day in ["1", "4"] {
-            expect_retained(world, NORTH, &format!("from/4/{day}"), day);
+        expect_retained(world, NORTH, "from/4/+", "1 2 3");
+    }
+}
+
+#[test]
+fn an_empty_queue_for_a_discovered_region_outlasts_a_restart_and_idle_days() {
+    for mut world in east_and_north() {
+        let world = &mut world;
+        send(world, EAST, Message::new("t/1", "1", 1).retained());
+        world.run(5 * SECOND);
+        world.kill(NORTH);
+        restart_east(world);
+        (0..2).for_each(|_| pass_a_day(world));
+        send(world, EAST, Message::new("t/2", "2", 1).retained());
+        start_north(world);
+        expect_retained(world, NORTH, "t/+", "1 2");
+    }
+}
+
+#[test]
+fn removing_its_queue_gives_up_only_a_discovered_region_until_it_returns() {
+    for (restarts, mut world) in [false, true].into_iter().flat_map(|own| repeat(own).zip(east_and_north())) {
+        let world = &mut world;
+        let queues = |world: &mut World| {
+            let names = world.call((EAST, ""), "$JS.API.CONSUMER.NAMES.$MQTT", "");
+            names["consumers"].as_array().expect("a list")[1..].to_vec()
+        };
+        let publish = |world: &mut World| (0..6).for_each(|_| send(world, EAST, Message::new("t", "x", 1)));
+        publish(world);
+        world.kill(NORTH);
+        world.run(SECOND);
+        if restarts {
+            restart_east(world)
+        } else {
+            pass_a_day(world)
         }
+        publish(world);
+        let names = queues(world);
+        assert_eq!(names.len(), 2, "for North and West");
+        for name in names.iter().filter_map(|name| name.as_str()) {
+            world.call((EAST, ""), &format!("$JS.API.CONSUMER.DELETE.$MQTT.{name}"), "");
+        }
+        publish(world);
+        assert_eq!((queues(world).len(), waiting_copies(world, EAST)), (1, 6));
+        start_north(world);
+        send(world, EAST, Message::new("t", "back", 1).retained());
+        expect_retained(world, NORTH, "t", "back");
+    }
+}
+
+#[test]
+fn a_server_without_streams_waits_for_a_discovered_region_after_days() {
+    for mut world in east_and_north() {
+        let world = &mut world;
+        world.start(1, &with_gateways(hub(1), (1, "south"), &[("east", EAST)]));
+        world.run(10 * SECOND);
+        send(world, 1, Message::new("t/1", "1", 1).retained());
+        world.kill(NORTH);
+        (0..2).for_each(|_| pass_a_day(world));
+        let mut device = Device::connect_to(world, 1, v5(""));
+        device.publish(Message::new("t/2", "2", 1).retained());
+        device.exchange(world);
+        world.run(SECOND);
+        start_north(world);
+        device.finish(world);
+        expect_retained(world, NORTH, "t/+", "1 2");
     }
 }
 

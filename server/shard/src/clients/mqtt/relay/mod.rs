@@ -21,7 +21,7 @@ mod service;
 mod stored_copies;
 mod transport;
 
-pub use stored_copies::with_copies;
+pub use stored_copies::{remove_copies, with_copies};
 
 use crate::auth::Access;
 use crate::base::ids::{AccountId, ConnectionId, Nanos};

@@ -29,8 +29,6 @@ const MILLISECOND: u64 = 1_000_000;
 const RETRY_NANOS: u64 = 100 * MILLISECOND;
 /// A store that refuses a request may be full or in a restore.
 const REFUSAL_NANOS: u64 = 2000 * MILLISECOND;
-/// The interval at which an outbox that makes no pulls keeps its consumer from expiring.
-const RENEWAL_NANOS: u64 = 3_600_000 * MILLISECOND;
 const PULL_MESSAGES: usize = 256;
 /// The lifetime of a position, so that a removed region leaves nothing behind.
 const POSITION_SECONDS: u32 = 30 * 86_400;
@@ -83,7 +81,6 @@ struct Outbox {
     delivery_number: Option<u64>,
     remote: Remote,
     retry_at: Nanos,
-    renew_at: Nanos,
     /// A write ends once it has this size. It shrinks with each refusal, down to a single copy.
     write_bytes: usize,
 }
@@ -106,7 +103,6 @@ impl Outbox {
             delivery_number: None,
             remote: Remote::Unknown,
             retry_at: Nanos(0),
-            renew_at: Nanos(0),
             write_bytes: WRITE_BYTES_MAX,
         }
     }
@@ -115,21 +111,8 @@ impl Outbox {
         Caller::Outbox(self.id.generation, self.store)
     }
 
-    /// The consumer of an unreachable store gets no pulls, and so expires once it is empty, unless its region
-    /// is configured.
-    fn renew(&mut self, bus: &mut Bus, turn: &Turn<'_>) {
-        self.renew_at = Nanos(turn.now.0 + RENEWAL_NANOS);
-        if bus.mqtt_stores().configured_region(self.store).is_some() {
-            let request = StoreRequest::Settle(self.key.clone(), 0, Settlement::InProgress);
-            bus.ask_mqtt_store(self.id, self.account, request);
-        }
-    }
-
     fn advance(&mut self, may_hold_more: bool, calls: &mut Calls, bus: &mut Bus, turn: &mut Turn<'_>) {
         let link = bus.mqtt.peers.get(self.account, self.store).and_then(|store| store.link()).cloned();
-        if self.renew_at <= turn.now && !bus.draining {
-            self.renew(bus, turn);
-        }
         let Some(link) = link.filter(|_| self.retry_at <= turn.now && !bus.draining) else { return };
         if let Some(request) = self.next_request(&link, bus, turn) {
             calls.start((self.caller(), self.account), request, bus, turn);

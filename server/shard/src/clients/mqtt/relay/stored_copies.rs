@@ -44,6 +44,18 @@ pub fn with_copies(batch: &[u8], outboxes: &[String], turn: &mut Turn<'_>) -> Op
     Some(whole.bytes)
 }
 
+/// Undoes [`with_copies`].
+pub fn remove_copies(batch: &mut Vec<u8>, turn: &mut Turn<'_>) {
+    turn.charge(steps_of(batch.len()));
+    let mut own = &batch[..];
+    while let Ok(((subject, ..), rest)) = postcard::take_from_bytes::<(&str, &[u8], &[u8])>(own)
+        && subject.starts_with(COPIES)
+    {
+        own = rest;
+    }
+    batch.drain(..batch.len() - own.len());
+}
+
 /// The messages that the other store gets for a copy.
 pub(super) fn entries_of(copy: &StoredDelivery, unix_millis: u64) -> impl Iterator<Item = Entry> {
     let (_outbox, subject) = copy.subject.split_once('.').unwrap_or_default();
