@@ -7,6 +7,7 @@ use crate::simulation::cluster::world::{
 };
 use ringbolt_server::sim::cluster::Host;
 use ringbolt_server::sim::mqtt_client::Message;
+use ringbolt_shard::auth::account_policy::{Destination, SubjectMapping};
 use ringbolt_shard::auth::{Access, Credential, Permissions, Secret, User};
 use ringbolt_shard::cluster::LinkSettings;
 use ringbolt_streams::AccountLimits;
@@ -192,5 +193,33 @@ fn a_message_that_the_hub_has_mapped_is_judged_by_the_topic_of_its_publisher() {
         world.reload(LEAF, &after(), &leaf(hub(LEAF), 0));
         world.run(2 * SECOND);
         expect_retained(world, 0, "new/+", "open");
+    }
+}
+
+#[test]
+fn a_message_is_withdrawn_from_where_an_earlier_or_a_weighted_mapping_has_put_it() {
+    for (_, mut world) in Site::worlds(&[Site::Single], 2, |_| ()) {
+        let world = &mut world;
+        let remap = |world: &mut World, subjects: &[&str]| {
+            let weight = 100 / subjects.len().max(1) as u8;
+            let to = |&subject: &&str| Destination { subject: subject.into(), weight, ..Default::default() };
+            let mapping = SubjectMapping::new("t.*", subjects.iter().map(to).collect()).ok();
+            let mut access = access(&[]);
+            let policy = access.policy_mut(0).expect("the global account");
+            policy.mappings.extend(mapping.filter(|_| !subjects.is_empty()));
+            world.reload(0, &access, &hub(0));
+        };
+        start(world, LEAF, before(), &leaf(hub(LEAF), 0));
+        for subjects in [&[][..], &["old.$1"], &["a.$1", "b.$1"]] {
+            remap(world, subjects);
+            (0..6).for_each(|_| retain(world, (LEAF, "removed"), "command"));
+        }
+        remap(world, &["new.$1"]);
+        retain(world, (LEAF, "narrowed"), "command");
+        world.reload(LEAF, &after(), &leaf(hub(LEAF), 0));
+        world.run(3 * SECOND);
+        let mut reader = Device::connect_to(world, 0, v5(""));
+        reader.listen(world, "+/command", 1);
+        assert_eq!(reader.exactly(world, 1)[0].topic, "new/command");
     }
 }

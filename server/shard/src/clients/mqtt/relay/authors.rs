@@ -2,11 +2,15 @@
 //!
 //! The request is a read of a reserved subject.
 
+use super::entries;
 use crate::bus::mqtt::store_requests::{Page, StoreRequest};
+use crate::clients::mqtt::pipeline::EXPECTED_SEQUENCE;
 use crate::clients::mqtt::record::{self, RemoteAuthor};
 use crate::cluster::link::Link;
 use crate::event::turn::Turn;
+use ringbolt_streams::mqtt_protocol::RETAINED;
 use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
 
 const LISTS: &str = "$MQTT.ringbolt.peers.authors.";
 /// The origin by which a server means itself.
@@ -56,4 +60,41 @@ pub(super) fn reduce_to_list(page: &mut Page, origin: u64, turn: &mut Turn<'_>) 
         }
         !message.bytes.is_empty() || Some(message.sequence) == last
     });
+}
+
+/// A leaf node's write that deletes listed messages. It names their subjects before any mapping, so it waits
+/// while the store is asked where they are.
+#[derive(Debug)]
+pub(super) struct Withdrawal {
+    pub write: StoreRequest,
+    /// The subject of each deletion, by the sequence that it expects.
+    subjects: BTreeMap<u64, String>,
+}
+
+impl Withdrawal {
+    /// Replaces such a write by the read of its messages.
+    pub fn take(request: &mut StoreRequest, turn: &mut Turn<'_>) -> Option<Withdrawal> {
+        let StoreRequest::Write { batch, record: None } = request else { return None };
+        let deletion = |entry: entries::Entry| {
+            let mut conditions = entry.conditions.iter().filter(|(name, _)| name != entries::MESSAGE_ID);
+            let (name, sequence) = conditions.next().filter(|_| conditions.next().is_none())?;
+            let is_deletion = entry.prefix == RETAINED && entry.body.is_empty() && name == EXPECTED_SEQUENCE;
+            Some((sequence.parse().ok().filter(|_| is_deletion)?, entry.name))
+        };
+        let subjects: BTreeMap<u64, String> =
+            entries::unpack(batch, turn)?.into_iter().map(deletion).collect::<Option<_>>()?;
+        let read = StoreRequest::ReadRetained { pattern: ">".to_owned(), from: *subjects.keys().next()? };
+        Some(Withdrawal { write: std::mem::replace(request, read), subjects })
+    }
+
+    /// Where the messages are stored, by the subjects of their deletions.
+    pub fn places(&self, page: &Page, turn: &mut Turn<'_>) -> BTreeMap<String, String> {
+        turn.charge(4 * page.messages.len());
+        let places = page.messages.iter().filter_map(|message| {
+            let stated = self.subjects.get(&message.sequence)?;
+            let published = RemoteAuthor::of_message(&message.bytes)?.unmapped.unwrap_or(&message.subject);
+            (published == stated).then(|| (stated.clone(), message.subject.to_string()))
+        });
+        places.collect()
+    }
 }

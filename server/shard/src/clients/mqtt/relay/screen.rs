@@ -27,6 +27,7 @@ use crate::monitoring::incidents::{Severity, quoted};
 use ringbolt_protocol::headers;
 use ringbolt_protocol::subject::{Pattern, is_literal};
 use ringbolt_streams::mqtt_protocol::{GROWS, RECORDS, RETAINED};
+use std::collections::BTreeMap;
 
 /// The user of a leaf node needs the permission to publish here to keep sessions on the hub.
 const SESSIONS: &str = "$MQTT.sessions";
@@ -77,12 +78,14 @@ pub(super) struct Screen<'a> {
     scope: StoreKey,
     /// The cluster that has made the request, which may lie beyond the link.
     cluster: &'a str,
+    /// Replaces the mappings of these subjects.
+    pub places: BTreeMap<String, String>,
 }
 
 impl<'a> Screen<'a> {
     pub fn new(link: &'a Link, account: AccountId, cluster: &'a str) -> Screen<'a> {
         let scope = if link.leaf.is_restricted { session_key(&link.leaf.user) } else { StoreKey::default() };
-        Screen { link, account, scope, cluster }
+        Screen { link, account, scope, cluster, places: BTreeMap::new() }
     }
 
     /// Checks a request and moves it into the scope. Messages that the link may not publish are left out.
@@ -265,7 +268,10 @@ impl<'a> Screen<'a> {
         if !is_subject(&entry.name) || !self.link.incoming.allows_strictly(&entry.name, None) {
             return None;
         }
-        let mapped = bus.map_subject(self.account, entry.name.as_bytes(), turn);
+        let mapped = match self.places.get(&entry.name) {
+            Some(place) => Mapped::To(place.clone()),
+            None => bus.map_subject(self.account, entry.name.as_bytes(), turn),
+        };
         if entry.prefix != RETAINED || !entry.body.is_empty() {
             let (message, _) = StoredMessage::decode(&entry.body)?;
             let (block, payload) = message.whole.split_at(message.header_bytes as usize);

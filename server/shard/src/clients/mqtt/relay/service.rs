@@ -1,6 +1,6 @@
 //! Carries out the requests of other servers.
 
-use super::authors::{listed_origin, reduce_to_list};
+use super::authors::{Withdrawal, listed_origin, reduce_to_list};
 use super::frames::{Body, Ticket};
 use super::late_states::Comparison;
 use super::screen::{Screen, reads_messages};
@@ -29,11 +29,25 @@ struct Job {
     listed_origin: Option<u64>,
     is_answered: bool,
     comparison: Option<Comparison>,
+    withdrawal: Option<Withdrawal>,
 }
 
 impl Job {
     fn screen(&self) -> Screen<'_> {
         Screen::new(&self.link, self.account, &self.ticket.cluster)
+    }
+
+    fn admits(
+        &self,
+        screen: Screen<'_>,
+        request: &mut StoreRequest,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let Err(why) = screen.request(request, bus, turn) else { return true };
+        let line = || format!("A request to the MQTT store is refused: {why}");
+        bus.incidents.report(self.link.id.connection, Severity::Error, true, line, turn);
+        false
     }
 
     fn ask(&self, number: u32, request: StoreRequest, bus: &mut Bus) {
@@ -98,11 +112,13 @@ impl Service {
             reads_messages: reads_messages(&request),
             is_answered: !matches!(request, StoreRequest::Settle(..)),
             comparison: None,
+            withdrawal: None,
             listed_origin: None,
         };
-        if let Err(why) = job.screen().request(&mut request, bus, turn) {
-            let line = || format!("A request to the MQTT store is refused: {why}");
-            bus.incidents.report(link.id.connection, Severity::Error, true, line, turn);
+        if link.is_leaf() && bus.mqtt_stores().is_local(account) {
+            job.withdrawal = Withdrawal::take(&mut request, turn);
+        }
+        if !job.admits(job.screen(), &mut request, bus, turn) {
             return job.answer(request.failure(true), bus, turn);
         }
         if matches!(&request, StoreRequest::Write { batch, .. } if batch.is_empty()) {
@@ -127,6 +143,14 @@ impl Service {
 
     pub fn on_answer(&mut self, number: u32, mut answer: StoreAnswer, bus: &mut Bus, turn: &mut Turn<'_>) {
         let Some(job) = self.jobs.get_mut(&number) else { return };
+        if let (Some(mut withdrawal), StoreAnswer::Retained(page)) = (job.withdrawal.take(), &answer) {
+            let mut screen = job.screen();
+            screen.places = withdrawal.places(page, turn);
+            if job.admits(screen, &mut withdrawal.write, bus, turn) {
+                return job.ask(number, withdrawal.write, bus);
+            }
+            answer = withdrawal.write.failure(true);
+        }
         if let Some(request) = job.comparison.as_mut().and_then(|own| own.on_answer(&answer, turn)) {
             match request {
                 StoreRequest::Write { batch, .. } if batch.is_empty() => answer = StoreAnswer::Written(0),
