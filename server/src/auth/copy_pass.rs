@@ -1,5 +1,6 @@
 //! One pass over the accounts of all peers: each peer lists its keys, and then a few JWTs are requested at a
-//! time. A `PACK` response has no flow control, so most of a large one would be dropped.
+//! time. A `PACK` response has no flow control, so most of a large one would be dropped. The proofs of
+//! deletions are requested in the same way. Their keys are numbers, so they come first.
 
 use super::jwt::token::SECOND;
 use serde::{Deserialize, Serialize};
@@ -60,6 +61,10 @@ impl CopyPass {
         !self.is_listing() && self.wanted.is_empty() && self.lookups.is_empty()
     }
 
+    pub fn awaits(&self, key: &str) -> bool {
+        self.wanted.contains_key(key) || self.lookups.contains_key(key)
+    }
+
     /// A peer that has not listed its accounts.
     pub fn silent<'p>(&self, peers: &'p BTreeSet<String>) -> Option<&'p String> {
         peers.iter().find(|id| !self.listings.contains_key(*id))
@@ -88,7 +93,7 @@ impl CopyPass {
         }
         for (key, lookup) in self.lookups.extract_if(.., |_, lookup| lookup.due <= now) {
             if lookup.copies == 0 {
-                self.failure = Some(format!("no peer has sent the JWT of account {key}"));
+                self.failure = Some(format!("no peer has sent the JWT of account or deletion {key}"));
             }
         }
     }

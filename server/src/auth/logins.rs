@@ -63,6 +63,13 @@ impl AuthService {
         }
     }
 
+    /// Decides the logins that need not wait for the resolver's peers any longer.
+    pub(super) fn resume_after_sync(&mut self, now: u64) {
+        for pending in Vec::from_iter(std::iter::from_fn(|| self.waiting.take(&WaitReason::Sync))) {
+            self.try_login(pending, now);
+        }
+    }
+
     /// Decides the logins that wait for keys. One that came during this reading may wait for the next.
     pub(super) fn take_keys(&mut self, KeysRead { from, keys, request }: KeysRead, now: u64) {
         if self.registry.trust.oidc.as_ref().is_none_or(|oidc| oidc.jwks != from) {
@@ -130,7 +137,7 @@ impl AuthService {
                     self.registry.outputs.push(Output::Warning(warning.clone()));
                     retry_later(&warning)
                 }
-                WaitReason::Account(_) => retry_later("the account resolver timed out"),
+                WaitReason::Account(_) | WaitReason::Sync => retry_later("the account resolver timed out"),
                 WaitReason::Keys => retry_later("the OIDC provider did not send its keys in time"),
                 // Some services reject a login by not responding.
                 WaitReason::Callout(_) => "the auth callout timed out".into(),
@@ -232,6 +239,9 @@ impl AuthService {
     ) -> Result<(), NotGranted> {
         if !is_key(key, "A") {
             return Err("issuer_account is not a public account key".into());
+        }
+        if self.awaits_sync(key) {
+            return Err(NotGranted::Wait(WaitReason::Sync));
         }
         let is_new = self.registry.account_jwt(key).is_none();
         match is_new.then(|| self.registry.stored(key)) {

@@ -36,7 +36,7 @@ use ringbolt_shard::control::{ControlCommand, Request, Seat, Service};
 use ringbolt_shard::{AccountId, PublisherId, ShardId};
 use seats::Seats;
 use sessions::Sessions;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use sync_state::{Deletions, ResolverSync};
 use trust::Trust;
@@ -98,6 +98,8 @@ pub struct AuthService {
     /// Set for a full resolver with links.
     sync: Option<ResolverSync>,
     deletions: Deletions,
+    /// The ids of the proofs of deletions that the store has.
+    proofs: BTreeSet<u64>,
     /// The latest barrier, and the latest that each shard has reached.
     barrier: u64,
     reached: Vec<u64>,
@@ -124,6 +126,7 @@ impl AuthService {
             refresh: None,
             sync: None,
             deletions: Deletions::new(),
+            proofs: BTreeSet::new(),
             barrier: 0,
             reached: vec![0; shards],
             pending_replies,
@@ -193,6 +196,10 @@ impl AuthService {
     /// The number of connections with a grant, and of pending logins.
     pub fn counts(&self) -> [usize; 2] {
         [self.sessions.count(), self.waiting.count()]
+    }
+
+    fn is_system_account(&self, key: &str) -> bool {
+        self.registry.entries.get(key).is_some_and(|own| Some(AccountId(own.number)) == self.system_account)
     }
 
     fn serve(&mut self, request: &Request, now: u64) {

@@ -64,6 +64,8 @@ pub enum WaitReason {
     Callout(String),
     /// The OpenID Connect provider may have added the key of the token.
     Keys,
+    /// The peers of a full resolver may know that the account is deleted.
+    Sync,
 }
 
 #[derive(Default)]

@@ -7,7 +7,7 @@ use super::AuthService;
 use super::copy_pass::{Contents, CopyPass};
 use super::jwt::token::is_key;
 use super::output::Output;
-use super::sync_state::{Deletions, Peers, ResolverSync, SETTLE_NANOS};
+use super::sync_state::{Deletions, FIRST_SYNC_NANOS, Peers, ResolverSync, SETTLE_NANOS};
 use ringbolt_shard::control::{ControlCommand, SystemMessage};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -36,6 +36,11 @@ struct ListingServer {
     id: String,
 }
 
+/// Whether a key of a [`CopyPass`] is the id of a deletion's proof.
+fn is_proof(key: &str) -> bool {
+    key.parse::<u64>().is_ok()
+}
+
 impl AuthService {
     /// Starts to sync if this is a full resolver with links. Must precede the preloaded JWTs.
     pub(super) fn start_sync(&mut self) {
@@ -43,7 +48,9 @@ impl AuthService {
             return;
         }
         self.load_deletions();
-        let mut sync = ResolverSync { pass_due: Some(0), ..ResolverSync::default() };
+        // A hub does not wait for its leaf nodes.
+        let is_starting = self.registry.trust.has_routes || !self.registry.trust.remote_accounts.is_empty();
+        let mut sync = ResolverSync { is_starting, pass_due: Some(0), ..ResolverSync::default() };
         let store = &mut self.registry.store;
         let is_empty = store.keys().is_ok_and(|keys| keys.is_empty());
         if self.registry.trust.has_routes && (is_empty || store.note(INCOMPLETE).is_some()) {
@@ -62,7 +69,7 @@ impl AuthService {
         let (Some(sync), Some(interval)) = (&mut self.sync, self.registry.trust.sync_interval_nanos()) else {
             return;
         };
-        sync.started.get_or_insert(now);
+        sync.is_starting &= now.abs_diff(*sync.started.get_or_insert(now)) < FIRST_SYNC_NANOS;
         let is_copying = sync.pass.as_ref().is_some_and(|pass| !pass.is_finished());
         let has_new_peer =
             !peers.ids.is_subset(&sync.peers.ids) || peers.has_leaves && !sync.peers.has_leaves;
@@ -77,6 +84,7 @@ impl AuthService {
         }
         sync.found_no_copy &= !has_new_peer;
         if let Some(pass) = sync.pass.as_ref().filter(|pass| !pass.is_listing()) {
+            sync.is_starting &= self.registry.trust.has_routes && !sync.peers.is_whole;
             sync.found_no_copy = pass.silent(&sync.peers.ids).is_none()
                 && pass.listings.values().all(|&contents| contents != Contents::Complete);
         }
@@ -97,6 +105,15 @@ impl AuthService {
         }
         self.request_jwts(now);
         self.review_completeness(now);
+        self.resume_after_sync(now);
+    }
+
+    /// Whether the peers may be about to prove that an account is deleted.
+    pub(super) fn awaits_sync(&self, key: &str) -> bool {
+        let Some(sync) = self.sync.as_ref().filter(|_| !self.is_system_account(key)) else { return false };
+        let proof = self.deletions.get(key).and_then(|record| record.proof);
+        sync.is_starting
+            || proof.zip(sync.pass.as_ref()).is_some_and(|(id, pass)| pass.awaits(&id.to_string()))
     }
 
     fn review_completeness(&mut self, now: u64) {
@@ -115,7 +132,11 @@ impl AuthService {
 
     fn request_jwts(&mut self, now: u64) {
         while let Some(key) = self.sync.as_mut().and_then(|sync| sync.pass.as_mut()?.next_lookup(now)) {
-            self.ask_peers(&format!("ACCOUNT.{key}.CLAIMS.LOOKUP"), &key, Vec::new());
+            if is_proof(&key) {
+                self.ask_peers("CLAIMS.PROOF", &key, key.clone().into());
+            } else {
+                self.ask_peers(&format!("ACCOUNT.{key}.CLAIMS.LOOKUP"), &key, Vec::new());
+            }
         }
     }
 
@@ -133,14 +154,14 @@ impl AuthService {
     /// The members that a peer gets with the list of accounts.
     pub(super) fn describe_contents(&self, response: &mut Value) {
         response["contents"] = json!(self.sync.as_ref().map_or(Contents::Partial, ResolverSync::contents));
-        response["deletions"] = json!(self.deletions);
+        response["deletions"] = json!(self.offered_deletions());
     }
 
     /// Handles a reply in the system account. `token` names the request.
     pub(super) fn handle_sync_reply(&mut self, token: &str, payload: &[u8], now: u64) {
         let (Some(sync), text) = (&mut self.sync, String::from_utf8_lossy(payload)) else { return };
         match token {
-            "list" => self.add_listing(payload),
+            "list" => self.add_listing(payload, now),
             "pack" => {
                 let Some((key, jwt)) = text.split_once('|') else { return };
                 if std::mem::take(&mut sync.is_comparing) {
@@ -151,10 +172,15 @@ impl AuthService {
                     self.copy(key, jwt, now).unwrap_or_else(|cause| self.registry.warn(key, &cause));
                 }
             }
-            key if is_key(key, "A") => {
+            key if is_key(key, "A") || is_proof(key) => {
                 // A peer without the account answers with nothing, or with an error in JSON.
                 let has_jwt = !text.is_empty() && !text.starts_with('{');
-                let copied = if has_jwt { self.copy(key, &text, now) } else { Ok(()) };
+                let mut copied = Ok(());
+                if has_jwt && is_proof(key) {
+                    self.add_proof(&text, now);
+                } else if has_jwt {
+                    copied = self.copy(key, &text, now);
+                }
                 if let Some(pass) = self.sync.as_mut().and_then(|sync| sync.pass.as_mut()) {
                     pass.add_reply(key, has_jwt);
                     if let Err(cause) = &copied {
@@ -168,7 +194,7 @@ impl AuthService {
         }
     }
 
-    fn add_listing(&mut self, payload: &[u8]) {
+    fn add_listing(&mut self, payload: &[u8], now: u64) {
         let Ok(Listing { server, data, contents, deletions }) = serde_json::from_slice(payload) else {
             return;
         };
@@ -176,9 +202,10 @@ impl AuthService {
             // The peer cannot read its directory.
             return;
         }
-        self.merge_deletions(deletions);
+        let proofs = self.merge_deletions(deletions, now);
         let mut keys = data.unwrap_or_default();
         keys.retain(|key| is_key(key, "A"));
+        keys.extend(proofs.iter().map(u64::to_string));
         // A peer that does not report its state may have started empty, or hold only the accounts in use.
         let contents = contents.unwrap_or(Contents::Partial);
         if let Some(pass) = self.sync.as_mut().and_then(|sync| sync.pass.as_mut()) {

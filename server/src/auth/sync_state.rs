@@ -7,13 +7,58 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The time that peers get to connect after the start, and the pause between passes while incomplete.
 pub const SETTLE_NANOS: u64 = 2 * SECOND;
+/// How long logins wait for the peers' deletions after the start. It is well below the timeout of a login.
+pub const FIRST_SYNC_NANOS: u64 = SECOND;
 
-/// The last deletion of an account, or the push that undid it. Between nodes, the later record wins.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+/// The last deletion of an account, or the push that undid it.
+#[derive(Clone, Copy, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub struct Record {
-    /// Unix time in nanoseconds.
+    /// Unix time in nanoseconds, by the clock of a node.
     pub at: u64,
     pub is_deleted: bool,
+    /// Orders the records of an account without the nodes' clocks. It is the latest time that the operator
+    /// has signed, in the request or in the account's JWT, and grows with each change. So all nodes that see
+    /// the same changes give them the same order. Version 0.6.0 has none, which is 0.
+    #[serde(default)]
+    pub order: u64,
+    /// The id of the operator's request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proof: Option<u64>,
+}
+
+/// The [`Record::order`] of an issue time. It leaves room for later changes.
+pub fn order_of(issued: i64) -> u64 {
+    issued.clamp(1, u32::MAX.into()) as u64 * SECOND
+}
+
+impl Record {
+    /// The record that follows this one, with at least this order.
+    pub fn next(self, is_deleted: bool, order: u64, now: u64) -> Record {
+        Record {
+            // This record may come from a node whose clock is ahead.
+            at: now.max(self.at.saturating_add(1)),
+            is_deleted,
+            order: order.max(self.order.saturating_add(u64::from(is_deleted != self.is_deleted))),
+            proof: None,
+        }
+    }
+
+    /// The later of two records. If one has no order, the clocks decide, and the winner inherits the order.
+    pub fn merged(self, other: Record) -> Record {
+        let has_orders = self.order > 0 && other.order > 0;
+        let rank = |own: Record| (has_orders.then_some(own.order), own.at, own.order, own.proof);
+        let (earlier, later) = if rank(self) < rank(other) { (self, other) } else { (other, self) };
+        if earlier.order < later.order {
+            return later;
+        }
+        let proof = later.proof.or(earlier.proof).filter(|_| later.is_deleted);
+        Record { order: earlier.order, proof, ..later }
+    }
+
+    /// Whether this deletes an account whose JWT has this issue time.
+    pub fn deletes(&self, issued: i64) -> bool {
+        self.is_deleted && order_of(issued) <= if self.proof.is_some() { self.order } else { self.at }
+    }
 }
 
 /// By account key.
@@ -35,6 +80,8 @@ pub struct ResolverSync {
     /// The most peers that were connected at once.
     pub peers_max: usize,
     pub started: Option<u64>,
+    /// Logins wait, because the peers may be about to report deletions.
+    pub is_starting: bool,
     pub pass: Option<CopyPass>,
     /// When the next pass starts, if one is needed.
     pub pass_due: Option<u64>,

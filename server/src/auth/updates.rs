@@ -1,8 +1,7 @@
 //! Account updates from the settings, from a resolver, and from `$SYS.REQ.CLAIMS.*`, which nsc uses.
 
 use super::jwt::account_validation::AccountJwt;
-use super::jwt::claims::Deletion;
-use super::jwt::token::{SECOND, Token, is_key};
+use super::jwt::token::{SECOND, is_key};
 use super::output::Output;
 use super::pending_logins::{Source, WaitReason};
 use super::resolver_sync::FROM_PEER;
@@ -48,6 +47,8 @@ impl AuthService {
             };
             saved.unwrap_or_else(|cause| self.registry.warn(key, &cause));
         }
+        // A preloaded JWT does not undo a deletion, and `allow_delete` may have been switched on.
+        self.apply_proofs(now);
         if !trust.operators.is_empty() {
             self.expire_lookups(now);
             self.registry.needed().iter().for_each(|key| self.reload_account(key, now));
@@ -229,7 +230,7 @@ impl AuthService {
         self.resume_logins(&WaitReason::Account(key.to_owned()), now);
     }
 
-    fn remove(&mut self, key: &str, now: u64) -> Result<(), String> {
+    pub(super) fn remove(&mut self, key: &str, now: u64) -> Result<(), String> {
         let removed = self.registry.store.remove(key);
         if let Some(before) = self.registry.withdraw(key, now) {
             self.sessions.review(Some(&before), &mut self.registry, now);
@@ -270,6 +271,7 @@ impl AuthService {
                 Ok(all) => return all,
                 Err(cause) => Err(cause),
             },
+            ["CLAIMS", "PROOF"] => return vec![self.proof(text).into()],
             ["CLAIMS", "DELETE"] => self.delete(text, now).map(|keys| {
                 let message = format!("deleted {} accounts", keys.len());
                 json!({ "account": keys.join(" "), "code": 200, "message": message })
@@ -321,33 +323,5 @@ impl AuthService {
             sum.iter_mut().zip(Sha256::digest(&jwt)).for_each(|(sum, byte)| *sum ^= byte);
         }
         Ok(sum)
-    }
-
-    fn delete(&mut self, jwt: &str, now: u64) -> Result<Vec<String>, String> {
-        let (deletion, trust) = (Token::<Deletion>::decode(jwt)?, &self.registry.trust);
-        let is_system = |key: &String| {
-            self.registry.entries.get(key).map(|entry| AccountId(entry.number)) == self.system_account
-        };
-        let keys = &deletion.nats.accounts;
-        let rules = [
-            (
-                matches!(trust.resolver, Resolver::Directory(Directory { allow_delete: true, .. })),
-                "delete must be enabled in server config",
-            ),
-            (
-                deletion.sub == deletion.iss
-                    && deletion.is_current(now)
-                    && trust.operator_of(&deletion.iss).is_some(),
-                "not trusted",
-            ),
-            (!keys.is_empty() && keys.iter().all(|key| is_key(key, "A")), "malformed request"),
-            (!keys.iter().any(is_system), "not allowed to delete system account"),
-        ];
-        if let Some((_, message)) = rules.iter().find(|(holds, _)| !holds) {
-            return Err((*message).to_owned());
-        }
-        self.record_deletions(keys, now);
-        keys.iter().try_for_each(|key| self.remove(key, now))?;
-        Ok(deletion.nats.accounts)
     }
 }

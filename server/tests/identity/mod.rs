@@ -17,6 +17,7 @@ mod native;
 mod nats_settings;
 mod providers;
 mod rates;
+mod resolver_deletions;
 mod resolver_sync;
 mod resolvers;
 mod schedules;

@@ -11,22 +11,22 @@ use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-const RINGBOLT: Kind = Kind::Ringbolt(2);
+pub const RINGBOLT: Kind = Kind::Ringbolt(2);
 /// Longer than any test, so that only the sync at the start counts.
-const SELDOM: &str = "interval: \"1h\"";
-const OFTEN: &str = "interval: \"250ms\"";
+pub const SELDOM: &str = "interval: \"1h\"";
+pub const OFTEN: &str = "interval: \"250ms\"";
 
-struct Realm {
-    operator: Operator,
-    stores: tempfile::TempDir,
+pub struct Realm {
+    pub operator: Operator,
+    pub stores: tempfile::TempDir,
 }
 
 impl Realm {
-    fn new() -> Realm {
+    pub fn new() -> Realm {
         Realm { operator: Operator::new(), stores: scratch() }
     }
 
-    fn account(&self, claims: &Value) -> (KeyPair, String) {
+    pub fn account(&self, claims: &Value) -> (KeyPair, String) {
         let key = KeyPair::new_account();
         let jwt = self.operator.account(&key, claims);
         (key, jwt)
@@ -36,27 +36,27 @@ impl Realm {
         self.stores.path().join(store).join(format!("{}.jwt", key.public_key()))
     }
 
-    fn put(&self, store: &str, key: &KeyPair, jwt: &str) {
+    pub fn put(&self, store: &str, key: &KeyPair, jwt: &str) {
         let (path, partial) = (self.path(store, key), self.stores.path().join("partial"));
         std::fs::create_dir_all(self.stores.path().join(store)).expect("a directory");
         std::fs::write(&partial, jwt).and_then(|()| std::fs::rename(partial, path)).expect("a file");
     }
 
-    fn get(&self, store: &str, key: &KeyPair) -> Option<String> {
+    pub fn get(&self, store: &str, key: &KeyPair) -> Option<String> {
         std::fs::read_to_string(self.path(store, key)).ok()
     }
 
-    fn await_jwt(&self, store: &str, key: &KeyPair, jwt: &str) {
+    pub fn await_jwt(&self, store: &str, key: &KeyPair, jwt: &str) {
         await_some(&format!("a JWT in {store}"), || self.get(store, key).filter(|stored| stored == jwt));
     }
 
-    fn file(&self, store: &str, options: &str) -> String {
+    pub fn file(&self, store: &str, options: &str) -> String {
         let directory = self.stores.path().join(store).display().to_string();
         let resolver = format!("{{ type: full, dir: {directory:?}, allow_delete: true, {options} }}");
         self.operator.file(&json!({}), &resolver, &[])
     }
 
-    fn start(&self, store: &str, seeds: &[&Node], options: &str) -> Node {
+    pub fn start(&self, store: &str, seeds: &[&Node], options: &str) -> Node {
         Node::member(RINGBOLT, seeds, &self.file(store, options))
     }
 }
@@ -65,7 +65,7 @@ fn health(node: &Node) -> u16 {
     http::get(&node.admin, "/healthz").status
 }
 
-fn await_health(node: &Node) {
+pub fn await_health(node: &Node) {
     await_some(&format!("{} to be healthy", node.name), || (health(node) == 200).then_some(()));
 }
 
