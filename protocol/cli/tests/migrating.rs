@@ -65,6 +65,18 @@ fn closed_copy_follows_a_full_store_expiry_and_new_limits() {
 
 #[needs(nats_server, python)]
 #[test]
+fn message_that_expires_after_the_source_is_lost_gets_its_marker() {
+    run_scenario(nats_server(), "markers_without_source");
+}
+
+#[needs(nats_server, python)]
+#[test]
+fn message_that_expires_during_the_last_run_gets_its_marker() {
+    run_scenario(nats_server(), "markers");
+}
+
+#[needs(nats_server, python)]
+#[test]
 fn each_side_has_its_own_tls() {
     run_scenario(nats_server(), "tls");
 }

@@ -4,6 +4,7 @@ Usage: migrating_in_steps.py NATS_SERVER RINGBOLT_SERVER RINGBOLT SCENARIO [MEGA
 """
 
 import asyncio
+import base64
 import contextlib
 import itertools
 import json
@@ -436,6 +437,62 @@ async def expiry() -> None:
     await api(source, "STREAM.UPDATE.AGED", name="AGED", max_age=int((time.monotonic() - began) * 10**9))
     await migrate("--catch-up")
     assert "error" in await call(target, "STREAM.MSG.GET.AGED", seq=deleted)
+
+
+MARKED = {"allow_msg_ttl": True, "subject_delete_marker_ttl": 3600 * 10**9, "max_msgs_per_subject": 1}
+
+
+async def marked_subjects(client: Client, stream: str) -> list[str]:
+    """Wait until all messages with a payload have expired, and return the subjects of the markers."""
+    async with asyncio.timeout(PATIENCE):
+        while True:
+            messages = [one for one in (await contents(client, stream))[1:] if "hdrs" in one]
+            if all(b"Nats-Marker-Reason: MaxAge" in base64.b64decode(one["hdrs"]) for one in messages):
+                return sorted(one["subject"] for one in messages)
+            await asyncio.sleep(0.5)
+
+
+async def markers_without_source() -> None:
+    old = start([NATS_SERVER], 4222)
+    start(RINGBOLT, 4322)
+    source, target = await connect(SOURCE), await connect(TARGET)
+    await create(source, "TIMED", **MARKED)
+    await create(source, "AGED", max_age=8 * 10**9, allow_msg_ttl=True, subject_delete_marker_ttl=8 * 10**9)
+    for name, headers in [("TIMED", {"Nats-TTL": "8s"}), ("AGED", {"Note": "none"})]:
+        await define(source, name, "worker")
+        await source.jetstream(timeout=PATIENCE).publish(name, b"value", headers=headers)
+        await take(source, name, 1)
+    assert column(await migrate("--catch-up"), "moved") == {"TIMED": 1, "AGED": 1}
+    old.kill()
+    await asyncio.sleep(8)
+    await migrate("--source-lost")
+    for name in ["AGED", "TIMED"]:
+        assert await marked_subjects(target, name) == [name]
+        assert await take(target, name, 1) == [2]
+
+
+async def markers() -> None:
+    """Messages expire all through the last run: copied ones, new ones, and those of a snapshot."""
+    source, target = await start_both()
+    streams, subjects = source.jetstream(timeout=PATIENCE), {"COPIED": [], "NEW": [], "WHOLE": []}
+    for name in subjects:
+        await create(source, name, subjects=[f"{name}.*"], **MARKED)
+        await publish(source, f"{name}.kept")
+
+    async def fill(name: str, until: float) -> None:
+        while time.monotonic() < until:
+            for seconds in range(3, 9):
+                subjects[name].append(f"{name}.{len(subjects[name])}")
+                await streams.publish(subjects[name][-1], b"value", headers={"Nats-TTL": f"{seconds}s"})
+            await asyncio.sleep(0.02)
+
+    await fill("COPIED", time.monotonic() + 1)
+    await migrate("--catch-up", "--stream=COPIED", "--stream=NEW")
+    await asyncio.gather(*(fill(name, time.monotonic() + 1) for name in ["NEW", "WHOLE"]))
+    await asyncio.sleep(2)
+    await migrate()
+    lost = {name: set(own) - set(await marked_subjects(target, name)) for name, own in subjects.items()}
+    assert not any(lost.values()), lost
 
 
 async def new_limit() -> None:

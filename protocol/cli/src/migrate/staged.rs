@@ -171,11 +171,35 @@ impl<'a> Staged<'a> {
         }
         if !is_whole {
             self.search_for_removals(is_last).await?;
+        }
+        // Another transfer would replace a snapshot's exact acks.
+        let has_open_acks = self.consumers.values().any(|consumer| number(&consumer["num_ack_pending"]) > 0);
+        let has_appended = !(is_whole && has_open_acks) && self.append_markers(copied).await?;
+        if !is_whole || has_appended {
             let archive = Archive::new(self.info["state"].clone(), &self.consumers);
             self.begin("resume", positions).await?.end(&archive.end()).await?;
         }
         self.consumer_count = number(&target.info(self.name).await?["state"]["consumer_count"]);
         Ok(())
+    }
+
+    /// Copies what a source with delete markers has stored since sequence `copied`. The copy may lack a
+    /// message that has expired there meanwhile, and then cannot write the marker itself. Returns whether
+    /// there was anything.
+    async fn append_markers(&mut self, mut copied: u64) -> Result<bool> {
+        let [source, _] = self.servers;
+        if number(&self.info["config"]["subject_delete_marker_ttl"]) == 0 || !source.is_nats_server() {
+            return Ok(false);
+        }
+        let mut info = source.info(self.name).await?;
+        if info["created"] != self.info["created"] || number(&info["state"]["last_seq"]) <= copied {
+            return Ok(false);
+        }
+        self.info["state"] = info["state"].take();
+        while copied < self.state("last_seq") {
+            copied = self.append_portion(copied + 1).await?;
+        }
+        Ok(true)
     }
 
     /// Opens the copy for clients.
@@ -288,7 +312,7 @@ impl<'a> Staged<'a> {
             return Ok(());
         }
         let copy = self.servers[1].info(self.name).await?;
-        // Expiry lowers the copy's count during the run, and would hide as many deletions.
+        // Messages that expire before they are read lower the copy's count, and would hide as many deletions.
         let may_hide =
             expires(&self.info) && !self.lists_gaps() && number(&copy["state"]["num_deleted"]) < gaps;
         let has_surplus = may_hide || number(&copy["state"]["messages"]) > self.state("messages");

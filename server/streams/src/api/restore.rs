@@ -87,7 +87,7 @@ pub struct Marker {
     deferred: [Value; DEFERRED.len()],
     #[serde(default)]
     pub staged: Option<Staged>,
-    /// Deferred too, because each transfer's update expires messages, and a marker would take a sequence.
+    /// Deferred too, so that no delete marker can take a sequence.
     #[serde(default)]
     delete_marker_ttl: Option<i64>,
 }

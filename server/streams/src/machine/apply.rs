@@ -257,11 +257,12 @@ impl Machine {
         let config: StreamConfig = json::parse_stored(text).expect("the JSON is a serialized configuration");
         let lowers_subject_limit =
             (config.max_msgs_per_subject as u64) < self.config.max_msgs_per_subject as u64;
-        self.cleanup = Some(if lowers_subject_limit {
-            Cleanup::LimitSubjects { next_subject: 0 }
+        self.cleanup = if lowers_subject_limit {
+            Some(Cleanup::LimitSubjects { next_subject: 0 })
         } else {
-            self.begin_expiry(time)
-        });
+            // A restore assigns all sequences, so messages expire only after it, when they can leave markers.
+            (!config.is_restoring()).then(|| self.begin_expiry(time))
+        };
         let origins: BTreeSet<String> = config.origins().map(Source::key).collect();
         self.counters.positions.retain(|name, _| is_bookmark(name) || origins.contains(name));
         self.messages.set_subject_limit(config.max_msgs_per_subject);
