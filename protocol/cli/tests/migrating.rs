@@ -77,6 +77,18 @@ fn message_that_expires_during_the_last_run_gets_its_marker() {
 
 #[needs(nats_server, python)]
 #[test]
+fn permissions_error_fails_its_request_at_once() {
+    run_scenario(nats_server(), "permissions");
+}
+
+#[needs(nats_server, python)]
+#[test]
+fn table_has_the_stream_whose_redeliveries_are_not_accepted() {
+    run_scenario(nats_server(), "redeliveries");
+}
+
+#[needs(nats_server, python)]
+#[test]
 fn each_side_has_its_own_tls() {
     run_scenario(nats_server(), "tls");
 }

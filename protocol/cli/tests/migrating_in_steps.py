@@ -495,6 +495,51 @@ async def markers() -> None:
     assert not any(lost.values()), lost
 
 
+async def permissions() -> None:
+    denied = {
+        "all": 'publish: { deny: "$JS.API.>" }',
+        "deaf": 'subscribe: { deny: "_INBOX.>" }',
+        "snapshots": 'subscribe: { allow: "_INBOX.*.*" }',
+        "one": 'publish: { deny: ["$JS.API.STREAM.MSG.GET.A", "$JS.SNAPSHOT.RESTORE.A.*"] }',
+    }
+    users = [f"{{ user: {name}, password: p, permissions: {{ {rule} }} }}" for name, rule in denied.items()]
+    users.append("{ user: app, password: p }")
+    Path("users.conf").write_text(f"no_auth_user: app\nauthorization {{ users: [{', '.join(users)}] }}")
+    start([NATS_SERVER], 4222, "-c", "users.conf")
+    start(RINGBOLT, 4322, "-c", "users.conf")
+    source, _ = await connect(SOURCE), await connect(TARGET)
+    for name in "AB":
+        await create(source, name)
+        await publish(source, name)
+
+    async def refused(role: str, user: str, *flags: str) -> Any:
+        urls = (f"{user}:p@{SOURCE}", TARGET) if role == "source" else (SOURCE, f"{user}:p@{TARGET}")
+        # A timeout has the status 4.
+        return await migrate(*flags, urls=urls, status=1, words=f"{role}: Permissions Violation")
+
+    await refused("source", "snapshots")
+    for role in ["source", "target"]:
+        for user in ["all", "deaf"]:
+            await refused(role, user)
+        assert list(await refused(role, "one", "--catch-up")) == ["B"]
+    # A source that refuses a request is not lost.
+    await refused("source", "all", "--source-lost")
+    await migrate(words="Streams verified: 2")
+
+
+async def redeliveries() -> None:
+    source, _ = await start_both()
+    for name in ["DONE", "HELD"]:
+        await create(source, name)
+        await define(source, name, "worker")
+        await publish(source, name, name)
+    await (await source.jetstream().pull_subscribe_bind("worker", "HELD")).fetch(1, PATIENCE)
+    await take(source, "HELD", 1)
+    await migrate("--catch-up")
+    rows = await migrate(status=1, words="not verified: HELD")
+    assert {name: row["redelivered"] for name, row in rows.items()} == {"DONE": 0, "HELD": 2}, rows
+
+
 async def new_limit() -> None:
     """The copy's earlier consumers block no limit that the source's present ones obey."""
     source, _ = await start_both()

@@ -81,8 +81,8 @@ enum Plan<'a> {
     Fill(Box<Staged<'a>>),
 }
 
-/// A stream's row in the output, or why it has none.
-type Outcome<'a> = (&'a str, Compared<Value>);
+/// A stream's row in the output, if it has got that far, and its failure.
+type Outcome<'a> = (&'a str, Option<Value>, Compared);
 
 impl Migrate {
     pub fn run(&self, flags: &clap::ArgMatches, out: Output) -> Result {
@@ -128,7 +128,7 @@ impl Migrate {
         let all = names.iter().map(String::as_str).collect();
         let mut outcomes = self.pass(servers, all, is_switched, out).await?;
         let mut again = Vec::new();
-        for (name, outcome) in &mut outcomes {
+        for (name, _, outcome) in &mut outcomes {
             if let (Err(Stop::Differs(how)), true) = (&*outcome, self.replace && !is_switched) {
                 out.note(format!("{name}: {how}"));
                 match discard(servers, name).await {
@@ -137,15 +137,13 @@ impl Migrate {
                 }
             }
         }
-        outcomes.retain(|(name, _)| !again.contains(name));
+        outcomes.retain(|(name, ..)| !again.contains(name));
         outcomes.extend(self.pass(servers, again, false, out).await?);
         let mut rows = Vec::new();
-        for (name, outcome) in outcomes {
+        for (name, row, outcome) in outcomes {
+            rows.extend(row);
             let failure = match outcome {
-                Ok(row) => {
-                    rows.push(row);
-                    continue;
-                }
+                Ok(()) => continue,
                 Err(Stop::Failed(failure)) => failure,
                 Err(Stop::Differs(how)) if self.back => Status::Failed
                     .because(format!("{how} (if no client has used it, delete the target's stream)")),
@@ -200,8 +198,11 @@ impl Migrate {
         }
         let mut outcomes = Vec::new();
         for (name, plan) in names.into_iter().zip(plans) {
-            let row = async { self.conclude(servers, name, plan?, out).await }.await;
-            outcomes.push((name, unless_timed_out(name, row)?));
+            let (row, outcome) = match async { self.conclude(servers, name, plan?, out).await }.await {
+                Ok((row, outcome)) => (Some(row), outcome),
+                Err(stop) => (None, Err(stop)),
+            };
+            outcomes.push((name, row, unless_timed_out(name, outcome)?));
         }
         Ok(outcomes)
     }
@@ -296,13 +297,14 @@ impl Migrate {
     }
 
     /// Measures how far a copy is behind, or verifies it: a client may have used the stream meanwhile.
+    /// Returns its row, and whether its redeliveries are accepted.
     async fn conclude(
         &self,
         servers: &[Server; 2],
         name: &str,
         plan: Plan<'_>,
         out: Output,
-    ) -> Compared<Value> {
+    ) -> Compared<(Value, Compared)> {
         let [source, target] = servers;
         let (Counts { moved, bytes, compared }, verified, copied) = match plan {
             Plan::Open { counts, verified, is_new } => (counts, verified, is_new),
@@ -312,7 +314,7 @@ impl Migrate {
             json!({ "stream": name, "moved": moved, "bytes": bytes, "compared": compared, "copied": copied });
         if self.catch_up {
             row["behind"] = behind(&source.info(name).await?, &target.info(name).await?).into();
-            return Ok(row);
+            return Ok((row, Ok(())));
         }
         if !self.verify_only && !self.back {
             drop_sourcing_consumers(target, name).await?;
@@ -320,24 +322,18 @@ impl Migrate {
         let verified = verify(servers, name, self.start(verified), out).await?;
         row["compared"] = compared.max(verified.messages).into();
         row["consumers"] = verified.consumers.into();
-        row["redelivered"] = self.accept_redeliveries(source, name, &verified, out).await?.into();
-        Ok(row)
-    }
-
-    /// Reports the messages that consumers will deliver again, and returns their number if it is accepted.
-    async fn accept_redeliveries(
-        &self,
-        source: &Server,
-        name: &str,
-        verified: &Verified,
-        out: Output,
-    ) -> Compared<u64> {
         for redelivery in &verified.redeliveries {
             out.note(format!("{name}: {redelivery}"));
         }
-        let total = verified.redeliveries.iter().map(|redelivery| redelivery.messages).sum();
+        let total: u64 = verified.redeliveries.iter().map(|redelivery| redelivery.messages).sum();
+        row["redelivered"] = total.into();
+        Ok((row, self.accept_redeliveries(source, name, total).await))
+    }
+
+    /// Fails if consumers will deliver messages again without the user's consent.
+    async fn accept_redeliveries(&self, source: &Server, name: &str, total: u64) -> Compared {
         if total == 0 || self.redeliver {
-            return Ok(total);
+            return Ok(());
         }
         let (stream, consumers) = tokio::try_join!(source.info(name), source.consumers(name))?;
         let why = format!(

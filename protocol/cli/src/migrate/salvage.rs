@@ -7,7 +7,7 @@
 use super::archive::Archive;
 use super::existing::{Mark, last_request};
 use super::positions::items;
-use super::server::{Server, number};
+use super::server::{Server, is_denial, number};
 use super::transfer::Transfer;
 use super::verify::started;
 use super::{copiers_first, drop_sourcing_consumers, local_origins};
@@ -47,6 +47,7 @@ pub async fn open_copies(
                 return Err(Status::Failed.because(why));
             }
         }
+        Err(failure) if is_denial(&failure) => return Err(failure),
         Err(failure) => out.note(failure.to_string()),
     }
     // Only an open stream shows how far it has copied its origins.

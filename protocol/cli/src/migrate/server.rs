@@ -3,17 +3,21 @@
 use crate::failure::{Failure, Result, Status};
 use crate::locate::probe;
 use crate::output::Output;
-use async_nats::{Client, ConnectErrorKind, ConnectOptions, Event, RequestErrorKind, ServerAddr};
+use async_nats::{
+    Client, ConnectErrorKind, ConnectOptions, Event, RequestErrorKind, ServerAddr, ServerError,
+};
 use futures_util::future::try_join_all;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::time::{Duration, Instant};
+use tokio::sync::watch;
 
 const NO_STREAM: u64 = 10059;
 const NO_MESSAGE: u64 = 10037;
 const NO_LEADER: [u64; 2] = [10008, 10118];
+const DENIED: &str = "Permissions Violation";
 const ELECTION_TIME: Duration = Duration::from_secs(20);
 const IN_FLIGHT_MAX: usize = 32;
 /// Well below the 64 MiB at which nats-server drops a client.
@@ -23,6 +27,8 @@ pub struct Server {
     pub client: Client,
     /// "source" or "target".
     pub role: &'static str,
+    /// The permissions errors so far. The server sends them apart from any reply.
+    denials: watch::Receiver<BTreeSet<String>>,
 }
 
 /// A stored message. Its headers and payload stay in base64.
@@ -54,14 +60,19 @@ impl Server {
         options: ConnectOptions,
         out: Output,
     ) -> Result<Result<Server>> {
-        // A permission error is otherwise only a timeout.
-        let options = options.event_callback(move |event| async move {
-            if let Event::ServerError(error) = event {
-                out.note(format!("{role}: {error}"));
+        let (denied, denials) = watch::channel(BTreeSet::new());
+        let options = options.event_callback(move |event| {
+            match event {
+                Event::ServerError(ServerError::Other(text)) if text.starts_with(DENIED) => {
+                    denied.send_if_modified(|all| all.insert(text));
+                }
+                Event::ServerError(error) => out.note(format!("{role}: {error}")),
+                _ => {}
             }
+            std::future::ready(())
         });
         let error = match options.connect(url).await {
-            Ok(client) => return Ok(Ok(Server { client, role })),
+            Ok(client) => return Ok(Ok(Server { client, role, denials })),
             Err(error) => error,
         };
         let (host, port) = (url.host(), url.port());
@@ -83,8 +94,27 @@ impl Server {
         Status::Failed.because(why).about(self.role)
     }
 
+    /// Runs `work`, unless the server has sent or sends a permissions error that contains one of `parts`.
+    pub async fn unless_denied<T>(&self, parts: &[&str], work: impl Future<Output = T>) -> Result<T> {
+        let find = |all: &BTreeSet<String>| {
+            all.iter().find(|text| parts.iter().any(|part| text.contains(part))).cloned()
+        };
+        let (mut denials, mut found) = (self.denials.clone(), None);
+        tokio::select! {
+            biased;
+            done = work => return Ok(done),
+            Ok(_) = denials.wait_for(|all| {
+                found = find(all);
+                found.is_some()
+            }) => {}
+        }
+        Err(self.failure(format!("{}: allow it for this user", found.unwrap_or_default())))
+    }
+
     pub async fn request(&self, subject: &str, payload: Vec<u8>) -> Result<Vec<u8>> {
-        let reply = self.client.request(subject.to_owned(), payload.into()).await;
+        let reply = self.client.request(subject.to_owned(), payload.into());
+        // Only the subscription for all replies ends with a wildcard.
+        let reply = self.unless_denied(&[&format!("{subject:?}"), ".*\""], reply).await?;
         reply.map(|reply| reply.payload.into()).map_err(|error| match error.kind() {
             RequestErrorKind::TimedOut => {
                 Status::Timeout.because(format!("no reply to {subject}")).about(self.role)
@@ -197,6 +227,11 @@ impl Server {
             }
         }
     }
+}
+
+/// Whether a server has refused a subject to the user.
+pub fn is_denial(failure: &Failure) -> bool {
+    failure.message.contains(DENIED)
 }
 
 /// Whether a stream removes messages by their age.

@@ -11,7 +11,7 @@
 use super::archive::{self, Archive};
 use super::existing::Mark;
 use super::positions;
-use super::server::{Server, expires, is_durable, number};
+use super::server::{Server, expires, is_denial, is_durable, number};
 use super::transfer::{Transfer, restore_request};
 use super::verify::{Compared, Stop, compare};
 use crate::failure::Result;
@@ -115,7 +115,7 @@ impl<'a> Staged<'a> {
         loop {
             let verified = self.verified;
             let failure = match self.try_update(is_last, compares).await {
-                Err(Stop::Failed(failure)) if source.is_nats_server() => failure,
+                Err(Stop::Failed(failure)) if source.is_nats_server() && !is_denial(&failure) => failure,
                 other => return other,
             };
             retries = if self.verified > verified { 1 } else { retries + 1 };

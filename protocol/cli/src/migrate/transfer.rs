@@ -68,7 +68,8 @@ impl<'a> Transfer<'a> {
         let chunks = source.client.subscribe(inbox.clone()).await.map_err(|error| source.failure(error))?;
         let mut info =
             source.api(&format!("STREAM.SNAPSHOT.{name}"), json!({ "deliver_subject": inbox })).await?;
-        Transfer::begin(target, name, request(&info), out).await?.relay(source, chunks).await?;
+        let relay = Transfer::begin(target, name, request(&info), out).await?.relay(source, chunks);
+        source.unless_denied(&[&inbox, &format!("$JS.SNAPSHOT.ACK.{name}.")], relay).await??;
         Ok(info["state"].take())
     }
 
