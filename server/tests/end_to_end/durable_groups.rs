@@ -105,6 +105,26 @@ fn a_group_that_cannot_be_is_refused_with_the_reason() {
 }
 
 #[test]
+fn a_longer_wait_than_the_group_has_is_refused_in_both_dialects() {
+    let store = Store::new();
+    let server = store.start(&[]);
+    told(&server, "", "SUB jobs w;ack;durable 1");
+    let group = "w;ack;durable;wait=1m";
+    let text = told(&server, "", &format!("SUB jobs {group} 1"));
+    assert!(
+        text.starts_with(r#"-ERR 'Invalid Durable Group: group "w" has wait=30s, not wait=1m0s"#),
+        "{text}"
+    );
+    let (mut client, slow_consumer) = (server.connect(), SlowConsumer::Default);
+    let subscribe =
+        Subscribe { correlation_id: 9, id: 1, pattern: "jobs", queue_group: Some(group), slow_consumer };
+    client.send(&Control::Subscribe(subscribe));
+    client.expect(&Got::Refused { code: RefusalCode::InvalidPattern, correlation_id: 9 });
+    assert_eq!(told(&server, "", &format!("SUB jobs {group};declare;update 1")), "");
+    client.subscribe("jobs", Some(group));
+}
+
+#[test]
 fn members_alone_read_and_acknowledge_without_a_right_to_publish() {
     let store = Store::new();
     let server = store.start(&[]);

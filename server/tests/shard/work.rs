@@ -71,6 +71,14 @@ fn a_member_has_no_more_in_flight_than_it_may() {
 }
 
 #[test]
+fn a_native_member_with_another_balance_is_refused() {
+    let (mut world, _) = world();
+    member(&mut world, "g;ack;balance=least");
+    let client = member(&mut world, "g;ack;balance=latency");
+    assert!(matches!(world.clients[client].received.last(), Some(Received::Refused { .. })));
+}
+
+#[test]
 fn a_connection_with_several_subscriptions_is_one_member() {
     let (mut world, producer) = world();
     let client = member(&mut world, "g;ack;inflight=2");

@@ -91,7 +91,7 @@ impl AckGroups {
             Verb::Progress => {
                 timer.into_iter().for_each(|timer| self.timers.stop(timer));
                 let task = self.tasks.get_mut(&id)?;
-                let wait = self.groups[task.group].options.wait_nanos;
+                let wait = self.groups[task.group].members.terms(member).wait_nanos;
                 let timer = self.timers.start(Nanos(turn.now.0 + wait), id);
                 task.state = State::InFlight { member, connection, timer: Some(timer) };
             }

@@ -4,6 +4,7 @@ use super::bookmarks::{Bookmarks, Scan};
 use super::members::{Member, Members, TABLES_BYTES};
 use super::reviews::Reviews;
 use super::stranded::Search;
+use super::terms::{Terms, Wishes};
 use crate::auth::{GroupName, Permissions};
 use crate::base::ids::{AccountId, ConnectionId, HashSeed};
 use crate::base::lanes::{LANES, Lane, Scheduler};
@@ -45,6 +46,8 @@ pub struct Assignment {
     pub member: Key,
     pub subscription: Key,
     pub connection: ConnectionId,
+    /// The time that the member has to acknowledge.
+    pub wait_nanos: u64,
 }
 
 /// The cost and cached result of one search for an assignment.
@@ -69,7 +72,9 @@ struct DeepSearch {
 pub struct Group {
     pub account: AccountId,
     pub name: Box<str>,
+    /// What applies to the whole group, and to members that leave an option out.
     pub options: AckOptions,
+    pub wishes: Wishes,
     pub members: Members,
     /// Members have, or had, different patterns, or messages have entered that match none of them.
     pub mixed: bool,
@@ -100,7 +105,7 @@ const GROUP_BYTES: usize = SlotMap::<Group>::BYTES + 64;
 impl Group {
     /// Approximate memory use, excluding messages.
     pub fn own_bytes(&self) -> usize {
-        self.bare_bytes + self.members.bytes().max(TABLES_BYTES)
+        self.bare_bytes + self.members.bytes().max(TABLES_BYTES) + self.wishes.bytes()
     }
 
     /// The memory that messages keep alive after all members have left.
@@ -129,6 +134,7 @@ impl Group {
             account,
             name: name.into(),
             options,
+            wishes: Wishes::default(),
             members: Members::new(hash_seed),
             mixed: false,
             pattern: pattern.into(),
@@ -183,18 +189,29 @@ impl Group {
         self.waiting_count
     }
 
-    pub fn join(&mut self, subscription: Key, connection: ConnectionId, pattern: &str, native: bool) {
+    pub fn join(&mut self, member @ (.., native): (Key, ConnectionId, bool), pattern: &str, own: AckOptions) {
         let other_dialect = self.members.iter().next().is_some_and(|member| member.native != native);
         self.mixed |= *self.pattern != *pattern || other_dialect;
-        self.members.join((subscription, connection, native), pattern, &self.options.balance);
+        if self.members.is_empty() {
+            self.options = own.clone();
+        }
+        let terms = Terms::new(&own, &self.options);
+        self.options.wait_nanos = self.options.wait_nanos.max(terms.wait_nanos);
+        if own.states_balance() {
+            self.options.balance = own.balance;
+        }
+        self.wishes.add(&terms, &mut self.options);
+        self.members.join(member, pattern, terms, &self.options.balance);
     }
 
     /// Stops deliveries to a member. It keeps its unacknowledged messages.
-    pub fn leave(&mut self, member: Key) {
-        if let (Some(search), Some(member)) = (&mut self.deep_search, self.members.get_mut(member)) {
+    pub fn leave(&mut self, key: Key) {
+        let Some(member) = self.members.get_mut(key) else { return };
+        if let Some(search) = &mut self.deep_search {
             search.members.remove(&member.subscription);
         }
-        self.members.leave(member, &self.options.balance);
+        self.wishes.remove(&member.terms, &mut self.options);
+        self.members.leave(key, &self.options.balance);
     }
 
     /// Forgets which messages the members did not accept.
@@ -339,12 +356,13 @@ impl Group {
             let member = self.members.give(place, id);
             let own = self.members.at(place);
             let held = self.members.held_with(own);
-            debug_assert!(held <= self.options.in_flight_max, "in-flight limit exceeded");
+            debug_assert!(held <= own.terms.in_flight_max, "in-flight limit exceeded");
             return Some(Assignment {
                 id,
                 member,
                 subscription: own.subscription,
                 connection: own.connection,
+                wait_nanos: own.terms.wait_nanos,
             });
         }
         None
@@ -464,8 +482,7 @@ impl Group {
 
     /// Whether all members are at their in-flight limit. This is the fast check for a growing backlog.
     pub fn is_taken(&self) -> bool {
-        let most = self.options.in_flight_max as usize;
-        !self.members.some_are_leaving() && self.in_flight() >= self.members.connections() * most
+        !self.members.some_are_leaving() && self.in_flight() >= self.members.slots()
     }
 
     /// The number of lanes that may deliver: only the critical one once just its reserve is free.
@@ -474,7 +491,7 @@ impl Group {
         if self.options.reserve == 0 || self.members.some_are_leaving() {
             return LANES;
         }
-        let all = self.members.connections() * self.options.in_flight_max as usize;
+        let all = self.members.slots();
         // Always leave one slot for the other lanes.
         let reserved = (self.options.reserve as usize).min(all.saturating_sub(1));
         if all.saturating_sub(self.in_flight()) > reserved { LANES } else { 1 }
@@ -491,8 +508,8 @@ impl Group {
 
     /// The further messages that a member may have in flight. A connection's members share their slots.
     pub fn free_slots_of(&self, member: &Member) -> u32 {
-        let most = self.options.in_flight_max;
-        let admitted = if self.options.breaker { member.breaker.admits(most) } else { most };
+        let most = member.terms.in_flight_max;
+        let admitted = if member.terms.breaker { member.breaker.admits(most) } else { most };
         admitted.min(most).saturating_sub(self.members.held_with(member))
     }
 

@@ -2,6 +2,7 @@
 
 use super::outbox_waits::WaitId;
 use super::reviews::FAST_NANOS;
+use super::terms::Terms;
 use crate::base::ids::{ConnectionId, HashSeed};
 use crate::base::lanes::Lane;
 use crate::budget::step_check;
@@ -32,6 +33,7 @@ pub struct Member {
     pub pattern: Box<str>,
     has_wildcard: bool,
     pub native: bool,
+    pub terms: Terms,
     /// Unacknowledged messages.
     pub held: BTreeSet<TaskId>,
     /// Latency and reported load. The outstanding count comes from `held`.
@@ -69,6 +71,8 @@ impl Member {
 struct Holder {
     held: u32,
     subscriptions: u32,
+    /// The highest in-flight limit of its subscriptions since it last had none.
+    slots: u32,
     refused: Option<Refused>,
 }
 
@@ -123,6 +127,8 @@ pub struct Members {
     holders: Slab<Holder>,
     holder_of: HashMap<ConnectionId, Presence, FixedState>,
     held: usize,
+    /// The sum over the holders.
+    slots: usize,
     /// The pattern bytes of active members.
     patterns_bytes: usize,
     /// Empty unless the group is keyed.
@@ -228,6 +234,7 @@ impl Members {
             holders: Slab::new(),
             holder_of: HashMap::with_hasher(hash_seed.table()),
             held: 0,
+            slots: 0,
             patterns_bytes: 0,
             ring: HashRing::new(hash_seed),
         }
@@ -237,13 +244,17 @@ impl Members {
         &mut self,
         (subscription, connection, native): (Key, ConnectionId, bool),
         pattern: &str,
+        terms: Terms,
         balance: &Balance,
     ) {
         let new =
             || Presence { holder: self.holders.insert(Holder::default()) as u32, highest: 0, leaving: 0 };
         let own = self.holder_of.entry(connection).or_insert_with(new);
         let holder = own.holder as usize;
-        self.holders[holder].subscriptions += 1;
+        let Holder { subscriptions, slots, .. } = &mut self.holders[holder];
+        *subscriptions += 1;
+        self.slots += terms.in_flight_max.saturating_sub(*slots) as usize;
+        *slots = terms.in_flight_max.max(*slots);
         let key = self.table.insert(Member {
             subscription,
             connection,
@@ -252,6 +263,7 @@ impl Members {
             pattern: pattern.into(),
             has_wildcard: Pattern::relaxed(pattern.as_bytes()).is_ok_and(|pattern| pattern.has_wildcard()),
             native,
+            terms,
             held: BTreeSet::new(),
             load: Load::default(),
             breaker: Breaker::default(),
@@ -283,6 +295,9 @@ impl Members {
         }
         debug_assert!(self.holders[holder].subscriptions > 0, "count underflow");
         self.holders[holder].subscriptions -= 1;
+        if self.holders[holder].subscriptions == 0 {
+            self.slots -= std::mem::take(&mut self.holders[holder].slots) as usize;
+        }
         self.presence(connection).leaving += 1;
         self.forget_idle(key);
         self.shrink(connection);
@@ -453,8 +468,14 @@ impl Members {
         self.table.len() > self.turns.len()
     }
 
-    pub fn connections(&self) -> usize {
-        self.holders.len()
+    /// The messages that all connections together may have in flight.
+    pub fn slots(&self) -> usize {
+        self.slots
+    }
+
+    /// The terms of an active or departed member.
+    pub fn terms(&self, key: Key) -> &Terms {
+        &self.table[key].terms
     }
 
     /// The number of messages in flight.
@@ -473,6 +494,8 @@ impl Members {
         assert_eq!(self.held, held, "messages in flight");
         let holders: u32 = self.holders.iter().map(|(_, holder)| holder.held).sum();
         assert_eq!(self.held, holders as usize, "messages per connection");
+        let slots: usize = self.holders.iter().map(|(_, holder)| holder.slots as usize).sum();
+        assert_eq!(self.slots, slots, "slots of all connections");
         let subscriptions: u32 = self.holders.iter().map(|(_, holder)| holder.subscriptions).sum();
         assert_eq!(self.turns.len(), subscriptions as usize, "subscriptions of all connections");
         assert_eq!(self.turns.len(), self.of_subscription.len(), "a member is found by its subscription");
@@ -509,7 +532,8 @@ mod tests {
         let (balance, connection) = (Balance::default(), |slot| ConnectionId { slot, generation: 1 });
         let mut join = |members: &mut Members, slot| {
             let subscription = keys.insert(());
-            members.join((subscription, connection(slot), false), "a", &balance);
+            let terms = Terms::new(&Default::default(), &Default::default());
+            members.join((subscription, connection(slot), false), "a", terms, &balance);
             members.of(subscription).expect("the member has joined")
         };
         let all: Vec<Key> = (0..500).map(|slot| join(&mut members, slot)).collect();

@@ -27,6 +27,7 @@ pub mod reviews;
 pub mod sharing;
 pub mod sharing_state;
 mod stranded;
+mod terms;
 mod usage;
 
 use crate::base::ids::{AccountId, ConnectionId, HashSeed, Nanos};
@@ -39,7 +40,7 @@ use crate::event::follow_up::{BreakerChange, FollowUp};
 use crate::event::turn::Turn;
 use crate::message::dead_letter_reason::DeadLetterReason;
 use crate::message::retained::{State, Task, TaskId};
-use crate::queue_groups::options::AckOptions;
+use crate::queue_groups::options::{AckOptions, base_name};
 use dead_letters::{DeadLetters, Unpublished};
 use deduplication::DedupWindow;
 use delivery_headers::Rewritten;
@@ -193,7 +194,24 @@ impl AckGroups {
         key
     }
 
-    /// Adds a member. The first member sets the group's options.
+    /// Refuses a strategy that a member on this shard contradicts.
+    pub fn check_member(&self, account: AccountId, name: &str, own: &AckOptions) -> Result<(), String> {
+        let Some(&key) = self.names.get(&(account, name.into())) else { return Ok(()) };
+        let group = &self.groups[key];
+        let (found, wanted) = (&group.options.balance, &own.balance);
+        if !group.wishes.has_balance() || !own.states_balance() || found == wanted {
+            return Ok(());
+        }
+        Err(format!(
+            "group {:?} has balance={}, not balance={}: leave balance out until the members that state it \
+             have left",
+            base_name(name),
+            found.name(),
+            wanted.name()
+        ))
+    }
+
+    /// Adds a member that has passed [`AckGroups::check_member`].
     pub fn join(
         &mut self,
         account: AccountId,
@@ -204,11 +222,10 @@ impl AckGroups {
     ) -> Key {
         let key = self.find_or_create(account, name, &options, pattern);
         let group = &mut self.groups[key];
-        if group.members.is_empty() {
-            group.options = options;
-        }
         group.reviews.slot_opened();
-        self.change_members(key, connection, |group| group.join(subscription, connection, pattern, native));
+        self.change_members(key, connection, |group| {
+            group.join((subscription, connection, native), pattern, options)
+        });
         self.wake(key);
         key
     }
@@ -293,8 +310,7 @@ impl AckGroups {
         let Some(task) = self.tasks.get_mut(&assignment.id) else { return };
         debug_assert_eq!(task.state, State::Waiting, "a message is given to one member at a time");
         debug_assert!(task.accepted <= now, "time went backwards");
-        let wait = self.groups[task.group].options.wait_nanos;
-        let timer = self.timers.start(Nanos(now.0 + wait), assignment.id);
+        let timer = self.timers.start(Nanos(now.0 + assignment.wait_nanos), assignment.id);
         let Assignment { member, connection, .. } = assignment;
         task.state = State::InFlight { member, connection, timer: Some(timer) };
         if let Some(deadline) = task.deadline {

@@ -19,16 +19,16 @@ impl AckGroups {
     pub fn fail(&mut self, id: TaskId, failure: Failure, turn: &mut Turn<'_>) {
         let Some(task) = self.tasks.get(&id) else { return };
         debug_assert!(matches!(task.state, State::InFlight { .. }), "the message is in flight");
+        let State::InFlight { member: key, .. } = task.state else { return };
+        let terms = *self.groups[task.group].members.terms(key);
         // Delayed NAKs come from working members, and closed members need no breaker.
-        if let (State::InFlight { member: key, .. }, Failure::Nak(None) | Failure::TimedOut) =
-            (task.state, failure)
-        {
+        if matches!(failure, Failure::Nak(None) | Failure::TimedOut) {
             let group = &mut self.groups[task.group];
             if let Some(member) = group.members.get_mut(key) {
                 let weight = if failure == Failure::TimedOut { breaker::FAILURES_TO_OPEN } else { 1 };
                 member.failures = member.failures.saturating_add(weight);
                 self.relocations.failing.insert(task.group);
-                if group.options.breaker && member.breaker.failed(turn.now.0) {
+                if terms.breaker && member.breaker.failed(turn.now.0) {
                     self.breaker_changed(task.group, key, turn);
                 }
             }
@@ -36,18 +36,17 @@ impl AckGroups {
         let Some(task) = self.tasks.get_mut(&id) else { return };
         task.set_relocation((failure != Failure::MemberGone).then_some(Cause::Retry));
         task.overload = matches!(failure, Failure::Nak(Some(_)) | Failure::TimedOut);
-        let options = &self.groups[task.group].options;
-        if task.tried.len() + task.tried_elsewhere.len() >= usize::from(options.poison_members) {
+        if task.tried.len() + task.tried_elsewhere.len() >= usize::from(terms.poison_members) {
             return self.give_up(id, DeadLetterReason::Poison, turn);
         }
-        if task.attempts >= options.deliveries_max {
+        if task.attempts >= terms.deliveries_max {
             return self.give_up(id, DeadLetterReason::Exhausted, turn);
         }
         let rest = match failure {
             Failure::Nak(Some(delay)) => delay.min(DELAY_NANOS_MAX),
             Failure::MemberGone => 0,
             Failure::Nak(None) | Failure::TimedOut => {
-                backoff(options.backoff_nanos, task.attempts, turn.random)
+                backoff(terms.backoff_nanos, task.attempts, turn.random)
             }
         };
         self.detach(id);

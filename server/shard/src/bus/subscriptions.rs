@@ -100,6 +100,12 @@ impl Bus {
         Some(key)
     }
 
+    /// Refuses a member whose options cannot take effect in its in-memory group.
+    pub fn check_ack_options(&self, wanted: &NewSubscription<'_>) -> Result<(), String> {
+        let Some((options, name)) = wanted.ack_options.as_ref().zip(wanted.group) else { return Ok(()) };
+        self.sinks.ack_groups.check_member(wanted.account, name, options)
+    }
+
     /// Pauses a client and asks streams for the durable group that it wants to join.
     #[cold]
     pub fn request_durable_join(

@@ -8,7 +8,7 @@ use crate::queue_groups::options::{AckOptions, OptionError, parse_group};
 use std::borrow::Cow;
 
 impl Sender {
-    /// Like [`parse_group`], with a rate-limited log line for invalid or differing options.
+    /// Like [`parse_group`], with a rate-limited log line for invalid options.
     pub fn parse_queue_name<'a>(
         &mut self,
         name: &'a str,
@@ -23,24 +23,6 @@ impl Sender {
             };
             let may = self.lines.take_one(turn.now);
             bus.incidents.report(self.id, Severity::Error, may, log_line, turn);
-        }
-        if let Ok((routed, Some(options))) = &parsed {
-            let ack_groups = &bus.sinks.ack_groups;
-            let group = ack_groups
-                .names
-                .get(&(self.account, Box::from(&**routed)))
-                .map(|&key| &ack_groups.groups[key]);
-            if group.is_some_and(|group| !group.members.is_empty() && group.options != *options) {
-                let log_line = || {
-                    format!(
-                        "Warning: the options in {} differ from those of the group's other members, which \
-                         stay in effect until those members have left",
-                        quoted(name.as_bytes())
-                    )
-                };
-                let may = self.lines.take_one(turn.now);
-                bus.incidents.report(self.id, Severity::Warning, may, log_line, turn);
-            }
         }
         parsed
     }

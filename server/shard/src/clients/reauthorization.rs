@@ -51,9 +51,24 @@ impl Client {
     ) {
         debug_assert_eq!(durable_join.client, self.id(), "the request belongs to this client");
         let DurableJoin { pattern, group, options, args, .. } = durable_join;
-        bus.sinks.delivery.resume(self.id(), turn);
+        let is_late_refusal = durable_join.is_admitted && verdict.is_err();
+        if !is_late_refusal {
+            bus.sinks.delivery.resume(self.id(), turn);
+        }
         if bus.draining || !bus.sinks.delivery.is_open(self.id()) {
             return;
+        }
+        if is_late_refusal {
+            let key = bus.sinks.delivery.receivers.get(self.id()).and_then(|receiver| match args {
+                SubscribeArgs::Nats { sid } => receiver.subscriptions.by_sid(sid),
+                SubscribeArgs::Native { id, .. } => receiver.subscriptions.by_number(*id),
+            });
+            let subscriptions = &bus.sinks.delivery.subscriptions;
+            match key.filter(|&key| subscriptions[key].details.group.as_deref() == Some(group.as_str())) {
+                Some(key) => bus.remove_subscription(key, false, turn),
+                None if options.declares => {}
+                None => return,
+            }
         }
         // The other options belong to the group, and have been applied.
         let mut group = match (options.declares, options.slots) {

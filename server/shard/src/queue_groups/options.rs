@@ -45,6 +45,18 @@ pub struct AckOptions {
     pub slots: Option<u32>,
     /// With the option `task`: the worker's percent-encoded name, or empty for that of its capability.
     pub worker: Option<Box<str>>,
+    /// A bit for each of [`KEYS`] that the name states.
+    pub stated: u16,
+}
+
+/// The options that have a value and describe the group.
+const KEYS: [&str; 13] = [
+    "wait", "max", "inflight", "pending", "reserve", "poison", "backoff", "balance", "breaker", "key",
+    "replicas", "prefetch", "ordered",
+];
+
+fn bit_of(key: &str) -> u16 {
+    KEYS.iter().position(|&own| own == key).map_or(0, |place| 1 << place)
 }
 
 impl Default for AckOptions {
@@ -66,11 +78,18 @@ impl Default for AckOptions {
             declares: false,
             slots: None,
             worker: None,
+            stated: 0,
         }
     }
 }
 
 impl AckOptions {
+    /// Whether the member has stated this option, instead of leaving it to its group.
+    pub fn states(&self, key: &str) -> bool {
+        debug_assert_ne!(bit_of(key), 0, "unknown option");
+        self.stated & bit_of(key) != 0
+    }
+
     /// The options with which the server creates the queue of a capability.
     pub fn of_task_queue() -> AckOptions {
         AckOptions {
@@ -154,6 +173,7 @@ pub fn parse_group(text: &str) -> Result<(Cow<'_, str>, Option<AckOptions>), Opt
     }
     for part in parts.clone() {
         let (key, value) = part.split_once('=').unwrap_or((part, ""));
+        options.stated |= bit_of(key);
         let understood = match key {
             "durable" if part == key => Some(()),
             "reserve" | "key" if is_durable => {
@@ -182,7 +202,7 @@ pub fn parse_group(text: &str) -> Result<(Cow<'_, str>, Option<AckOptions>), Opt
                 let bounds = (time(least)?, time(most)?);
                 (bounds.0 <= bounds.1).then(|| options.backoff_nanos = bounds)
             }),
-            "balance" => balance(value).map(|balance| options.balance = balance),
+            "balance" => Balance::parse(value).map(|balance| options.balance = balance),
             "breaker" => switch(value).map(|on| options.breaker = on),
             "key" if !value.is_empty() => {
                 options.balance = Balance::Key(value.into());
@@ -223,10 +243,8 @@ pub fn parse_group(text: &str) -> Result<(Cow<'_, str>, Option<AckOptions>), Opt
 
 /// Whether any part after the first `;` is named like an option.
 fn resembles_options(text: &str) -> bool {
-    const KEYS: [&str; 10] =
-        ["wait", "max", "inflight", "pending", "reserve", "poison", "backoff", "balance", "breaker", "key"];
     text.split(';').skip(1).any(|part| match part.split_once('=') {
-        Some((key, _)) => KEYS.contains(&key) || matches!(key, "replicas" | "prefetch" | "ordered"),
+        Some((key, _)) => KEYS.contains(&key),
         None => matches!(part, "ack" | "durable"),
     })
 }
@@ -239,16 +257,6 @@ fn worker_name(encoded: &str) -> Result<Box<str>, OptionError> {
         )));
     }
     Ok(encoded.into())
-}
-
-fn balance(name: &str) -> Option<Balance> {
-    match name {
-        "least" => Some(Balance::Least),
-        "round-robin" => Some(Balance::RoundRobin),
-        "latency" => Some(Balance::Latency),
-        "adaptive" => Some(Balance::Adaptive),
-        _ => None,
-    }
 }
 
 fn switch(text: &str) -> Option<bool> {
@@ -296,6 +304,7 @@ mod tests {
             poison_members: 2,
             balance: Balance::Adaptive,
             breaker: false,
+            stated: 0x1ff,
             ..AckOptions::default()
         };
         let text = "w;ack;wait=250ms;max=3;inflight=1;pending=10;reserve=3;backoff=1ms..2s;poison=2;\

@@ -1,7 +1,7 @@
 //! The JetStream API requests that set up a durable group.
 
 use super::dead_letters::{self, DEAD_LETTERS_STREAM};
-use super::group_options;
+use super::group_options::{self, Difference};
 use crate::bus::stream_hooks::DurableJoin;
 use crate::bus::subscriptions::address_of;
 use crate::limits::Limits;
@@ -96,9 +96,10 @@ impl Stage {
         let has_enough = info.config.num_replicas >= join.options.replicas.into();
         match self {
             Stage::LookAtStream if has_enough => compare(join, info, setup),
-            Stage::LookAtStream => {
-                Err("the group exists with fewer replicas: raise num_replicas of its stream".to_owned())
-            }
+            Stage::LookAtStream => Err(format!(
+                "the group exists with fewer replicas, {} instead of {}: raise num_replicas of its stream",
+                info.config.num_replicas, join.options.replicas
+            )),
             Stage::UpdateStream(_) => Ok(group_options::needs_update(join).then_some(Stage::UpdateConsumer)),
             Stage::LookAtLetters if !has_enough => {
                 if !(setup.may_request)(&Call::update_stream(&info.config).subject) {
@@ -182,21 +183,31 @@ pub fn consumer_creation(group: &str, pattern: &str, options: &AckOptions) -> Ca
 /// starts an update, if the member asks for one.
 fn compare(join: &DurableJoin, info: StreamInfo, setup: &mut Setup<'_>) -> Next {
     let (name, pending_max) = (base_name(&join.group), join.options.pending_max);
-    if !join.options.updates && group_options::lacks_order(join) {
-        return Err("the group exists with another order: subscribe once with ';update'".to_owned());
-    }
-    if join.options.declares && !join.options.updates {
-        return Ok(None);
-    }
-    if !join.options.updates {
-        let differences = group_options::differences(join, &info.config);
-        setup.warning = (!differences.is_empty()).then(|| {
+    if !join.options.updates || group_options::is_outdated(join) {
+        let (tolerated, refused): (Vec<_>, Vec<_>) =
+            group_options::differences(join, &info.config).into_iter().partition(|own| own.is_tolerated);
+        let describe = |differences: &[Difference]| {
+            let (found, wanted): (Vec<&str>, Vec<&str>) =
+                differences.iter().map(|own| (&*own.found, &*own.wanted)).unzip();
             format!(
-                "a member of durable group {name:?} asks for {}. The group keeps its options: to change \
-                 them, subscribe once with ';update' after the new options",
-                differences.join(", ")
+                "group {name:?} has {}, not {}: leave that out, or change the group by subscribing once with \
+                 all its options and ;declare;update",
+                found.join(";"),
+                wanted.join(";")
             )
-        });
+        };
+        if !refused.is_empty() {
+            return Err(describe(&refused));
+        }
+        if join.options.updates {
+            setup.warning = Some(format!(
+                "durable group {name:?} does not return to options that a later change has replaced: to go \
+                 back, subscribe once with them and ;declare;update"
+            ));
+        } else if !tolerated.is_empty() {
+            setup.warning =
+                Some(format!("a member asks for other options, and joins: {}", describe(&tolerated)));
+        }
         return Ok(None);
     }
     let changes_stream = info.config.max_msgs != i64::from(pending_max);

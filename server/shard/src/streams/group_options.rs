@@ -2,8 +2,8 @@
 
 use crate::bus::stream_hooks::DurableJoin;
 use crate::queue_groups::options::AckOptions;
+use ringbolt_streams::GroupOptions;
 use ringbolt_streams::own_api::{ConsumerConfig, StreamConfig};
-use ringbolt_streams::{GroupOptions, duration_text};
 
 fn stored_options(options: &AckOptions) -> GroupOptions {
     GroupOptions {
@@ -28,43 +28,57 @@ pub fn write(options: &AckOptions, config: &mut ConsumerConfig) {
     }
 }
 
-fn read(config: &ConsumerConfig) -> GroupOptions {
-    GroupOptions::read(|key| config.metadata.get(key).map(String::as_str)).unwrap_or_default()
-}
-
-/// Whether the member relies on an order that its group does not keep.
-pub fn lacks_order(join: &DurableJoin) -> bool {
-    join.options.ordered_by.is_some() && join.options.ordered_by != read(&join.found).ordered_by
-}
-
-/// For each option of the consumer: its name, the member's value and the group's.
-fn values(options: &AckOptions, config: &ConsumerConfig) -> Vec<(&'static str, String, String)> {
-    let found = read(config);
-    let mut values = vec![
-        ("wait", duration_text(options.wait_nanos), duration_text(config.ack_wait as u64)),
-        ("max", options.deliveries_max.to_string(), config.max_deliver.to_string()),
-        ("inflight", options.in_flight_max.to_string(), config.max_ack_pending.to_string()),
-    ];
-    let shown = |value: Option<String>| value.unwrap_or_else(|| "none".to_owned());
-    for ((name, _, wanted), (_, _, found)) in
-        stored_options(options).entries().into_iter().zip(found.entries())
-    {
-        values.push((name, shown(wanted), shown(found)));
-    }
-    values
+/// The options that the consumer would have after an update by this member.
+fn wanted_text(join: &DurableJoin) -> String {
+    let mut config = ConsumerConfig::default();
+    write(&join.options, &mut config);
+    config.group_text()
 }
 
 /// Whether the option `update` would change the group's consumer.
 pub fn needs_update(join: &DurableJoin) -> bool {
-    !join.found.backoff.is_empty()
-        || values(&join.options, &join.found).iter().any(|(_, wanted, found)| wanted != found)
+    !join.found.backoff.is_empty() || wanted_text(join) != join.found.group_text()
 }
 
-/// Describes each option in which a member differs from its group. `stream` is the stream's configuration.
-pub fn differences(join: &DurableJoin, stream: &StreamConfig) -> Vec<String> {
-    let DurableJoin { options, found, .. } = join;
-    let mut values = values(options, found);
-    values.push(("pending", options.pending_max.to_string(), stream.max_msgs.to_string()));
-    let differing = values.into_iter().filter(|(_, wanted, found)| wanted != found);
-    differing.map(|(name, wanted, found)| format!("{name}={wanted} (the group has {found})")).collect()
+/// Whether the member's `update` would undo a later change, as it does if the member only reconnects.
+pub fn is_outdated(join: &DurableJoin) -> bool {
+    let wanted = wanted_text(join);
+    !join.options.declares
+        && wanted != join.found.group_text()
+        && join.found.replaced_group_texts().any(|text| text == wanted)
+}
+
+/// An option that a member states, and its group does not have. Both are written as `max=5`.
+pub struct Difference {
+    pub wanted: String,
+    pub found: String,
+    /// The group allows more than the member needs, or a permitted change has overruled the member's value.
+    pub is_tolerated: bool,
+}
+
+/// `stream` is the configuration of the group's stream.
+pub fn differences(join: &DurableJoin, stream: &StreamConfig) -> Vec<Difference> {
+    let DurableJoin { options, found: config, .. } = join;
+    let wanted = format!("pending={};{}", options.pending_max, wanted_text(join));
+    let found = format!("pending={};{}", stream.max_msgs, config.group_text());
+    // A library that always gives its members `slots` declares their group with `prefetch=1`.
+    let ignores_prefetch = options.slots.is_some() || options.declares && options.prefetch == Some(1);
+    // The order comes last, and the API accepts the separator in its header's name.
+    let found = found.splitn(wanted.split(';').count(), ';');
+    let differences = wanted.split(';').zip(found).filter_map(|(wanted, found)| {
+        let (name, _) = wanted.split_once('=')?;
+        if wanted == found || !options.states(name) || name == "prefetch" && ignores_prefetch {
+            return None;
+        }
+        let is_tolerated = match name {
+            "wait" => options.wait_nanos <= config.ack_wait as u64,
+            "pending" => !(0..options.pending_max.into()).contains(&stream.max_msgs),
+            "ordered" => false,
+            // A group of version 0.2.0 has its backoff in a list of waits.
+            "backoff" if !config.backoff.is_empty() => true,
+            _ => config.replaced_group_texts().flat_map(|text| text.split(';')).any(|old| old == wanted),
+        };
+        Some(Difference { wanted: wanted.to_owned(), found: found.to_owned(), is_tolerated })
+    });
+    differences.collect()
 }

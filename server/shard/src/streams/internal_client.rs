@@ -409,6 +409,7 @@ impl InternalClient {
             may_request: &mut |subject| client.sender().may_publish_to(subject.as_bytes(), host.turn),
             warning: None,
         };
+        let is_found = matches!(answered, Some((_, Answer::Stream(_) | Answer::Consumer(_))));
         let next = answered.map_or(Ok(Some(Stage::Look)), |(stage, answer)| {
             stage.next(&mut durable_join, answer, &mut setup)
         });
@@ -425,7 +426,9 @@ impl InternalClient {
                 let request = stage.call(&durable_join, replicas, host.bus.limits());
                 self.ask(account, request, Pending::Join(Box::new(durable_join), stage), host);
             }
-            _ if durable_join.is_admitted => {}
+            Ok(None) if durable_join.is_admitted => {}
+            // A failed request says nothing against a member that has joined.
+            Err(_) if durable_join.is_admitted && !is_found => {}
             verdict => self.verdicts.push((durable_join, verdict.map(drop))),
         }
     }

@@ -71,6 +71,22 @@ pub struct Choice<H> {
 }
 
 impl Balance {
+    pub fn name(&self) -> &'static str {
+        match self {
+            Balance::Least => "least",
+            Balance::RoundRobin => "round-robin",
+            Balance::Latency => "latency",
+            Balance::Adaptive => "adaptive",
+            Balance::Key(_) => "key",
+        }
+    }
+
+    /// The strategy with this name, unless that needs a key.
+    pub fn parse(name: &str) -> Option<Balance> {
+        let all = [Balance::Least, Balance::RoundRobin, Balance::Latency, Balance::Adaptive];
+        all.into_iter().find(|balance| balance.name() == name)
+    }
+
     /// Returns the chosen member's position. `load` returns `None` for ineligible members.
     pub fn choose<H: Iterator<Item = usize>>(
         &self,

@@ -18,12 +18,10 @@ const BACKOFF: &str = "ringbolt.backoff";
 const ORDERED_BY: &str = "ringbolt.ordered_by";
 const GROUP_KEYS: [&str; 5] = [PREFETCH, BALANCE, BREAKER, POISON, BACKOFF];
 
-const BALANCES: [(&str, Balance); 4] = [
-    ("least", Balance::Least),
-    ("round-robin", Balance::RoundRobin),
-    ("latency", Balance::Latency),
-    ("adaptive", Balance::Adaptive),
-];
+/// The sets of options that a group has had before, the latest first, with spaces between them.
+const REPLACED: &str = "ringbolt.replaced";
+const REPLACED_MAX: usize = 16;
+
 const BACKOFF_NANOS_MAX: u64 = 24 * 3600 * SECOND;
 const HEADER_NAME_BYTES_MAX: usize = 255;
 
@@ -88,9 +86,9 @@ impl GroupOptions {
                     (options.prefetch.is_some(), "a positive number")
                 }
                 BALANCE => {
-                    let found = BALANCES.into_iter().find(|(name, _)| *name == text);
+                    let found = Balance::parse(text);
                     let is_known = found.is_some();
-                    options.balance = found.map(|(_, balance)| balance).unwrap_or_default();
+                    options.balance = found.unwrap_or_default();
                     (is_known, "least, round-robin, latency or adaptive")
                 }
                 BREAKER => {
@@ -119,11 +117,10 @@ impl GroupOptions {
 
     /// For each option: its name in a queue name, its metadata key, and its value if it is set.
     pub fn entries(&self) -> [(&'static str, &'static str, Option<String>); 6] {
-        let balance = BALANCES.into_iter().find(|(_, balance)| *balance == self.balance);
         let range = |(least, most)| format!("{}..{}", duration_text(least), duration_text(most));
         [
             ("prefetch", PREFETCH, self.prefetch.map(|count| count.to_string())),
-            ("balance", BALANCE, balance.map(|(name, _)| name.to_owned())),
+            ("balance", BALANCE, Some(self.balance.name().to_owned())),
             ("breaker", BREAKER, Some(if self.breaker { "on" } else { "off" }.to_owned())),
             ("poison", POISON, self.poison.map(|count| count.to_string())),
             ("backoff", BACKOFF, self.backoff.map(range)),
@@ -189,6 +186,30 @@ impl ConsumerConfig {
     /// Version 0.2.0 stored any metadata, so invalid values count as absent.
     pub fn group_options(&self) -> GroupOptions {
         self.read_group_options().unwrap_or_default()
+    }
+
+    /// All options of a group's consumer, as in `wait=30s;max=5`.
+    pub fn group_text(&self) -> String {
+        let (wait, max, inflight) =
+            (duration_text(self.ack_wait as u64), self.max_deliver, self.max_ack_pending);
+        let stored = self.group_options().entries();
+        let stored = stored.map(|(name, _, value)| format!(";{name}={}", value.as_deref().unwrap_or("none")));
+        format!("wait={wait};max={max};inflight={inflight}{}", stored.concat())
+    }
+
+    /// The earlier values of [`ConsumerConfig::group_text`].
+    pub fn replaced_group_texts(&self) -> impl Iterator<Item = &str> {
+        self.metadata.get(REPLACED).into_iter().flat_map(|texts| texts.split(' ')).take(REPLACED_MAX)
+    }
+
+    /// Keeps the options that this update replaces, because members state them again when they reconnect.
+    pub fn record_replaced_options(&mut self, old: &ConsumerConfig) {
+        let (present, last) = (self.group_text(), old.group_text());
+        let earlier = std::iter::once(&*last).chain(old.replaced_group_texts());
+        let texts: Vec<&str> = earlier.filter(|&text| text != present).take(REPLACED_MAX).collect();
+        if !texts.is_empty() {
+            self.metadata.insert(REPLACED.to_owned(), texts.join(" "));
+        }
     }
 
     fn read_group_options(&self) -> std::result::Result<GroupOptions, String> {

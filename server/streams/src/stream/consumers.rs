@@ -49,6 +49,12 @@ impl Stream {
         config.normalise(&self.machine.config, &turn.common.settings, limits, define.pedantic)?;
         let consumers = &self.machine.consumers;
         let old = consumers.find(&config.name).map(|key| (key, &consumers.all[key]));
+        if let Some((_, old)) = old
+            && old.config.is_group_of(&self.machine.config.name)
+            && !old.config.delivers_tasks()
+        {
+            config.record_replaced_options(&old.config);
+        }
         if let Some((key, _)) = old.filter(|(_, old)| old.config == *config && !config.sourcing) {
             self.calls[0].step = Step::ConsumerInfo(key);
             return change.map_or(Ok(()), |command| self.propose_for_call(&command, conditions, turn));

@@ -48,7 +48,7 @@ impl Site {
         site
     }
 
-    fn each() -> impl Iterator<Item = Site> {
+    pub fn each() -> impl Iterator<Item = Site> {
         World::each(2).map(|world| match world.seed % 2 {
             0 => Site::new(world, 1, 16),
             _ => Site::new(world, 3, 3),
@@ -75,7 +75,7 @@ impl Site {
         (self.nodes as usize).min(3)
     }
 
-    fn anywhere(&mut self, user: &str, text: &str) -> Socket {
+    pub fn anywhere(&mut self, user: &str, text: &str) -> Socket {
         let nodes = self.nodes as usize;
         let host = self.below(nodes) as Host;
         let client = self.client(host, user, text);
@@ -177,7 +177,7 @@ fn a_member_that_asks_for_another_order_than_its_group_has_is_refused() {
         for options in ["ordered=subject", "ordered=subject;declare"] {
             let member = site.anywhere("A", &site.subscription(options));
             site.run(SECOND);
-            assert!(site.text(member).contains("the group exists with another order"), "{options}");
+            assert!(site.text(member).contains(", not ordered=subject: "), "{options}");
         }
         for options in ["ordered=subject;update", "ordered=subject"] {
             let member = site.join(options);
@@ -201,7 +201,7 @@ fn a_declared_group_stores_jobs_and_members_may_have_their_own_slots() {
         site.exactly(2, large);
         site.run(3 * SECOND);
         assert!([creator, plain, large].iter().all(|&client| site.messages(client).is_empty()));
-        assert_eq!(site.logged("The group keeps its options"), 0);
+        assert_eq!(site.logged("asks for other options"), 0);
     }
 }
 
@@ -396,14 +396,9 @@ fn a_retry_prefers_another_member_and_enough_of_them_make_poison() {
 }
 
 #[test]
-fn differing_options_are_logged_and_changed_by_a_permitted_update() {
+fn options_are_changed_by_a_permitted_update() {
     for mut site in Site::each() {
         let first = site.join("prefetch=1;max=3");
-        site.join("prefetch=1;max=3");
-        assert_eq!(site.logged("The group keeps its options"), 0);
-        site.join("prefetch=1;wait=1m;pending=9");
-        let line = "wait=1m0s (the group has 30s), max=5 (the group has 3), pending=9 (the group has 65536)";
-        assert_eq!(site.logged(line), 1);
         site.anywhere("A", &publish("jobs.a", "", "job").repeat(9));
         site.one(first);
         for (user, options, why) in [("worker", "max=4", "permission"), ("A", "pending=8", "holds 9 jobs")] {
@@ -431,14 +426,14 @@ fn a_stored_group_with_a_list_of_backoffs_retries_at_once_and_can_be_updated() {
         "backoff": ([30_100, 30_200, 30_400, 30_800, 31_600].map(|millis| millis * MILLISECOND)),
     });
     site.api("CONSUMER.CREATE.GROUP_w.members", &json!({ "stream_name": "GROUP_w", "config": config }));
-    let member = site.join("max=5");
+    let member = site.join("max=5;wait=30s;backoff=100ms..30s");
     site.submit("", "job");
     for _ in 0..4 {
         let job = site.messages(member).remove(0);
         site.answer(member, &job, "-NAK");
         site.run(5 * MILLISECOND);
     }
-    assert_eq!((site.messages(member).len(), site.logged("The group keeps its options")), (1, 1));
+    assert_eq!(site.messages(member).len(), 1);
     site.join("prefetch=1;update");
     let config = site.api("CONSUMER.INFO.GROUP_w.members", &json!({}))["config"].take();
     assert!(config["backoff"].is_null() && config["metadata"]["ringbolt.prefetch"] == "1", "{config}");

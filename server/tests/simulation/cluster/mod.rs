@@ -8,6 +8,7 @@ mod durable_groups;
 mod features;
 mod gateway_replies;
 mod gateways;
+mod group_options;
 mod guards;
 mod hand_over;
 mod interest;

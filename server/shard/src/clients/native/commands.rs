@@ -160,6 +160,7 @@ impl NativeClient {
             let message = "the server's subscription memory or matching limit is reached".to_owned();
             return Err((RefusalCode::SubscriptionLimit, message));
         }
+        bus.check_ack_options(&wanted).map_err(|why| invalid(&why))?;
         if wanted.is_durable() && !group_exists {
             let Subscribe { correlation_id, id, slow_consumer, .. } = *subscribe;
             let args = SubscribeArgs::Native { correlation_id, id, slow_consumer };

@@ -154,6 +154,11 @@ impl NatsClient {
         if !bus.has_room_for(self.sender.id, &wanted, turn) {
             return self.refuse_more_subscriptions(bus, turn);
         }
+        if let Err(why) = bus.check_ack_options(&wanted) {
+            let text = format!("Invalid Queue Group Options: {why}");
+            self.report(|| text.clone(), bus, turn);
+            return self.error(&text, bus, turn);
+        }
         if wanted.is_durable() && !group_exists {
             let applied = bus.request_durable_join(
                 self.sender.id,

@@ -1,0 +1,102 @@
+//! Gives effect to the options of members that differ from each other, as they do during a deploy.
+
+use crate::queue_groups::options::AckOptions;
+use std::collections::BTreeMap;
+
+/// Approximate memory of a map of wishes: its first node, and each entry.
+const NODE_BYTES: usize = 152;
+const WISH_BYTES: usize = 32;
+
+/// The options that apply to one member and to the messages that it holds.
+#[derive(Clone, Copy, Debug)]
+pub struct Terms {
+    pub wait_nanos: u64,
+    pub backoff_nanos: (u64, u64),
+    pub in_flight_max: u32,
+    pub deliveries_max: u16,
+    pub poison_members: u8,
+    pub breaker: bool,
+    /// What the member has stated for the whole group.
+    pending_max: Option<u32>,
+    reserve: Option<u32>,
+    states_balance: bool,
+}
+
+impl AckOptions {
+    /// All members of a keyed group do, so its strategy never changes while it has any.
+    pub(super) fn states_balance(&self) -> bool {
+        self.states("balance") || self.states("key")
+    }
+}
+
+impl Terms {
+    /// The group supplies the options that the member leaves out.
+    pub fn new(own: &AckOptions, group: &AckOptions) -> Terms {
+        let of = |key| if own.states(key) { own } else { group };
+        Terms {
+            wait_nanos: of("wait").wait_nanos,
+            backoff_nanos: of("backoff").backoff_nanos,
+            in_flight_max: of(if own.states("prefetch") { "prefetch" } else { "inflight" }).in_flight_max,
+            deliveries_max: of("max").deliveries_max,
+            poison_members: of("poison").poison_members,
+            breaker: of("breaker").breaker,
+            pending_max: own.states("pending").then_some(own.pending_max),
+            reserve: own.states("reserve").then_some(own.reserve),
+            states_balance: own.states_balance(),
+        }
+    }
+
+    fn wishes(&self) -> impl Iterator<Item = Wish> {
+        let balance = self.states_balance.then_some(Wish::Balance);
+        [self.pending_max.map(Wish::Pending), self.reserve.map(Wish::Reserve), balance].into_iter().flatten()
+    }
+}
+
+/// A stated option that can apply only to the whole group.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Wish {
+    Pending(u32),
+    Reserve(u32),
+    Balance,
+}
+
+/// The number of subscribed members with each wish.
+#[derive(Debug, Default)]
+pub struct Wishes(BTreeMap<Wish, u32>);
+
+impl Wishes {
+    pub fn bytes(&self) -> usize {
+        if self.0.is_empty() { 0 } else { NODE_BYTES + self.0.len() * WISH_BYTES }
+    }
+
+    pub fn has_balance(&self) -> bool {
+        self.0.contains_key(&Wish::Balance)
+    }
+
+    pub fn add(&mut self, terms: &Terms, group: &mut AckOptions) {
+        terms.wishes().for_each(|wish| *self.0.entry(wish).or_default() += 1);
+        self.apply(group);
+    }
+
+    pub fn remove(&mut self, terms: &Terms, group: &mut AckOptions) {
+        for wish in terms.wishes() {
+            let count = self.0.remove(&wish).expect("the wish was counted");
+            self.0.extend((count > 1).then(|| (wish, count - 1)));
+        }
+        // An empty map keeps a node.
+        if self.0.is_empty() {
+            self.0.clear();
+        }
+        self.apply(group);
+    }
+
+    /// The highest values apply. One that no member states any more stays.
+    fn apply(&self, group: &mut AckOptions) {
+        if let Some((&Wish::Pending(most), _)) = self.0.range(..Wish::Reserve(0)).next_back() {
+            group.pending_max = most;
+        }
+        if let Some((&Wish::Reserve(slots), _)) = self.0.range(..Wish::Balance).next_back() {
+            group.reserve = slots;
+        }
+    }
+}
