@@ -7,7 +7,7 @@ use crate::base::balance::Balance;
 use crate::base::codes;
 use crate::base::error::{Error, Result, refuse};
 use crate::base::group_protocol::{GROUP_CONSUMER, GROUP_STREAM};
-use crate::base::task_protocol::{BACKOFF_KEY, JOBS, KEEP_KEY, TIMEOUT_KEY};
+use crate::base::task_protocol::{BACKOFF_KEY, JOBS, KEEP_KEY, KEY, TIMEOUT_KEY};
 use crate::base::time::{SECOND, duration_text, parse_duration};
 
 const PREFETCH: &str = "ringbolt.prefetch";
@@ -210,6 +210,12 @@ impl ConsumerConfig {
         if !texts.is_empty() {
             self.metadata.insert(REPLACED.to_owned(), texts.join(" "));
         }
+    }
+
+    /// Whether a queue of tasks has the options of a plain group, which a leader of version 0.6.0 accepts.
+    pub fn lacks_task_options(&self) -> bool {
+        let order = self.metadata.get(ORDERED_BY).and_then(|text| text.strip_prefix("header:"));
+        self.delivers_tasks() && (order != Some(KEY) || !self.metadata.contains_key(PREFETCH))
     }
 
     fn read_group_options(&self) -> std::result::Result<GroupOptions, String> {

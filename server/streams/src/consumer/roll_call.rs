@@ -281,6 +281,11 @@ impl Consumer {
                 group.orphans_from = 0;
                 if let Some(tasks) = &mut group.tasks {
                     tasks.roll_call_sweeps = tasks.roll_call_sweeps.saturating_sub(1);
+                    if self.config.lacks_task_options()
+                        && let Some(capability) = origin.config.task_capability()
+                    {
+                        turn.host.prepare_task_queue(origin.account, capability);
+                    }
                 }
             }
         }

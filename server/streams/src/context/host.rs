@@ -213,8 +213,8 @@ pub trait Host {
     #[doc(hidden)]
     fn publish_outcome(&mut self, _to: Address<'_>, _outcome: Outgoing<'_>) {}
 
-    /// Requests the queue of a capability, because tasks wait and its stream or consumer seems to be missing.
-    /// The call is repeated every few seconds while that lasts.
+    /// Requests the queue of a capability, because tasks wait and its stream or consumer seems to be missing,
+    /// or because it has lost its options. The call is repeated every few seconds while that lasts.
     #[doc(hidden)]
     fn prepare_task_queue(&mut self, _account: &str, _capability: &str) {}
 

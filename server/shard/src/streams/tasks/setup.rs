@@ -7,6 +7,7 @@ use crate::base::task_requests::{RECORD_PATTERN, group_of};
 use crate::budget::steps::steps_of_text;
 use crate::queue_groups::options::AckOptions;
 use crate::streams::durable_groups::{consumer_creation, stream_config};
+use crate::streams::group_options;
 use crate::streams::host::ShardHost;
 use ringbolt_streams::codes::{
     ACK_PENDING_LIMIT, CONSUMER_EXISTS, NAME_IN_USE, NO_CONSUMER, NO_LEADER, NO_PEERS, NO_STREAM,
@@ -50,11 +51,20 @@ enum Stage {
     LookAtConsumer,
     CreateQueue,
     CreateConsumer,
+    /// The consumer has the options of a plain group. It is repaired last, so that an interruption shows.
+    Repair(Box<ConsumerInfo>, Repair),
     LookAtStream,
     CreateStream,
     /// Has the info of a queue's consumer. The other targets have none.
     Found(Option<Box<ConsumerInfo>>),
     Failed(Failure),
+}
+
+#[derive(Debug)]
+enum Repair {
+    Look,
+    Stream(Box<StreamConfig>),
+    Consumer,
 }
 
 /// What a setup needs next.
@@ -158,6 +168,7 @@ impl Setup {
                 ..stream_config(&self.group(), &self.jobs(), &self.options(host))
             }),
             Stage::CreateConsumer => consumer_creation(&self.group(), &self.jobs(), &self.options(host)),
+            Stage::Repair(ref info, ref step) => self.repair(&info.config, step, host),
             Stage::LookAtStream => Call::stream_info(&self.stream()),
             Stage::CreateStream => Call::create_stream(&self.named_config(streams, host)),
             Stage::Found(ref info) => return Progress::Ended(Ok(info.as_deref())),
@@ -180,12 +191,34 @@ impl Setup {
 
     /// Takes the answer to the request of [`Progress::Ask`].
     pub fn on_answer(&mut self, answer: Answer, host: &mut ShardHost<'_, '_>) {
+        if let Stage::Repair(info, step) = &self.stage {
+            let info = info.clone();
+            self.stage = match (step, answer) {
+                (Repair::Look, Answer::Stream(stream))
+                    if stream.config.max_msgs == i64::from(AckOptions::default().pending_max) =>
+                {
+                    Stage::Repair(info, Repair::Stream(stream.config.into()))
+                }
+                (_, Answer::Stream(_)) => Stage::Repair(info, Repair::Consumer),
+                (_, Answer::Consumer(repaired)) => Stage::Found(Some(repaired)),
+                (_, answer) if answer.code() == Some(ACK_PENDING_LIMIT) && !self.has_default_window => {
+                    self.has_default_window = true;
+                    Stage::Repair(info, Repair::Consumer)
+                }
+                // The queue works meanwhile, and its leader asks again.
+                _ => Stage::Found(Some(info)),
+            };
+            return;
+        }
         self.stage = match answer {
             Answer::Stream(info) => self.after_stream(info.config, host),
             Answer::Consumer(info)
                 if info.config.filter_subject == self.jobs() && info.config.deliver_group == self.group() =>
             {
-                Stage::Found(Some(info))
+                match info.config.lacks_task_options() {
+                    true => Stage::Repair(info, Repair::Look),
+                    false => Stage::Found(Some(info)),
+                }
             }
             Answer::Consumer(_) => {
                 conflict(format!("stream {} belongs to a group with another pattern", self.stream()))
@@ -247,6 +280,26 @@ impl Setup {
             _ if config.subjects == [&*self.target] => Stage::Found(None),
             _ => {
                 conflict(format!("stream {} exists, but its subjects are not {}", self.stream(), self.target))
+            }
+        }
+    }
+
+    /// Keeps the options that `configure` sets, and limits that are not the defaults of a plain group.
+    fn repair(&self, found: &ConsumerConfig, step: &Repair, host: &ShardHost<'_, '_>) -> Call {
+        let options = self.options(host);
+        match step {
+            Repair::Look => Call::stream_info(&self.stream()),
+            Repair::Stream(config) => {
+                Call::update_stream(&StreamConfig { max_msgs: options.pending_max.into(), ..*config.clone() })
+            }
+            Repair::Consumer => {
+                let mut config = found.clone();
+                group_options::write(&options, &mut config);
+                (config.ack_wait, config.max_deliver) = (found.ack_wait, found.max_deliver);
+                if found.max_ack_pending != i64::from(AckOptions::default().in_flight_max) {
+                    config.max_ack_pending = found.max_ack_pending;
+                }
+                self.update(&config)
             }
         }
     }

@@ -196,3 +196,35 @@ fn retention_counts_from_the_final_state() {
         fleet.await_starts("good", 2, SECOND);
     }
 }
+
+#[test]
+fn a_queue_with_the_options_of_a_plain_group_gets_its_own_back() {
+    for mut fleet in Fleet::each(2) {
+        fleet.configure(&["Task-Attempts: 7"]);
+        let ids = Vec::from_iter((0..20).map(|number| format!("t{number}")));
+        for id in &ids {
+            fleet.submit(id, &["Task-Key: k"], "echo 200");
+        }
+        let call = |verb| format!("CONSUMER.{verb}.{QUEUE}.members");
+        let proper = fleet.api(&call("INFO"), &json!({}))["config"].take();
+        let mut plain = proper.clone();
+        plain["max_ack_pending"] = json!(64);
+        let metadata = plain["metadata"].as_object_mut().expect("a map");
+        metadata.retain(|key, _| !["ringbolt.ordered_by", "ringbolt.prefetch"].contains(&&**key));
+        // Only a leader of version 0.6.0 accepts this as an update.
+        fleet.update(QUEUE, &[("max_msgs", 65_536)]);
+        fleet.api(&call("DELETE"), &json!({}));
+        fleet.api(&call("CREATE"), &json!({ "stream_name": QUEUE, "config": plain }));
+        fleet.pass(5 * SECOND);
+        assert_eq!(fleet.api(&call("INFO"), &json!({}))["config"], proper);
+        assert_eq!(fleet.api(&format!("STREAM.INFO.{QUEUE}"), &json!({}))["config"]["max_msgs"], 1 << 20);
+
+        fleet.add_worker(8);
+        fleet.pass(SECOND);
+        plain["metadata"]["ringbolt.ordered_by"] = json!("subject");
+        fleet.api(&call("CREATE"), &json!({ "stream_name": QUEUE, "config": plain }));
+        fleet.check_all_end();
+        assert_eq!(order_of_starts(&fleet), ids);
+        assert_eq!(fleet.api(&call("INFO"), &json!({}))["config"], proper);
+    }
+}
