@@ -1,4 +1,5 @@
-//! Gives a child or a scheduled task another id if a task of another capability has its own.
+//! Gives a child or a scheduled task another id if a task of another capability has its own. A child whose
+//! id follows from its parent's gets one if any task outside its family has.
 //!
 //! Ids are unique per account, and anyone can predict these two kinds. So a user with the right to submit to
 //! one capability could otherwise stop the schedules and the parents of all others.
@@ -45,8 +46,20 @@ impl Ledger {
         let holder = ready!(submission_of(&request.id, site.machine));
         let is_sibling = !request.parent.is_empty() && holder.parent == request.parent;
         let is_foreign = !holder.capability.is_empty() && holder.capability != request.capability;
-        Poll::Ready((is_foreign && !is_sibling).then_some(id))
+        // Only the record `submitted` names the parent. Without it, the holder may be this very child.
+        let is_stranger = follows_from_parent(request)
+            && holder.damage.is_none()
+            && ready!(site.machine.task_record(&request.id, SUBMITTED)).is_some();
+        Poll::Ready(((is_foreign || is_stranger) && !is_sibling).then_some(id))
     }
+}
+
+/// Whether an id has the form `PARENT-STEP-NAME` that clients give a child. A program may have chosen any
+/// other id to keep work from running twice, and must be told that it is taken.
+fn follows_from_parent(Request { id, parent, .. }: &Request) -> bool {
+    let rest = id.strip_prefix(&**parent).filter(|_| !parent.is_empty());
+    let parts = rest.and_then(|rest| rest.strip_prefix('-')?.split_once('-'));
+    parts.is_some_and(|(step, _)| step.parse::<u64>().is_ok())
 }
 
 /// Each repeat gets the same suffix. It depends on the stream's secret, so nobody can compute it, and on the

@@ -1,4 +1,4 @@
-//! A task of one capability cannot block the schedules or the children of another by taking their ids.
+//! A task cannot block the children of another, or the schedules of another capability, by taking their ids.
 
 use super::operations::{CHILD, RUN, start_run};
 use super::support::{ask, json_of, status};
@@ -55,5 +55,32 @@ fn a_child_whose_id_is_taken_gets_one_other_id_however_often_it_is_spawned() {
             ["submit.echo", "submit.other"].map(|verb| status(&ask(&mut site, ADMIN, verb, twice))),
             [200, 422]
         );
+    }
+}
+
+#[test]
+fn a_task_of_the_childs_capability_cannot_take_an_id_that_follows_from_the_parents() {
+    for mut site in Site::each(&[Hop::Shard, Hop::Route], |_| ()) {
+        let take = |site: &mut Site, id: &str| {
+            assert_eq!(status(&ask(site, ADMIN, "submit.part", &format!("Task-Id: {id}"))), 200);
+        };
+        let spawn =
+            |site: &mut Site, id: &str| ask(site, ADMIN, "submit.part", &format!("Task-Id: {id}\r\n{CHILD}"));
+        take(&mut site, "one-1-early");
+        start_run(&mut site, ADMIN);
+        take(&mut site, "one-12-ended");
+        ask(&mut site, ADMIN, "cancel.part", "Task-Id: one-12-ended");
+        for id in ["one-1-early", "one-12-ended"] {
+            let [first, again] = [(); 2].map(|()| spawn(&mut site, id));
+            assert_eq!((status(&first), first.header("Task-Existed")), (200, None), "{first:?}");
+            assert!(first.header("Task-Id").is_some_and(|own| own.starts_with(&format!("{id}-"))));
+            assert_eq!(again.header("Task-Id"), first.header("Task-Id"));
+            assert_eq!(again.header("Task-Existed"), Some("true"));
+        }
+        // A program may have chosen any other id to keep work from running twice.
+        for id in ["invoice-1-pay", "one-pay", "one--pay", "one-1", "one1-1-pay"] {
+            take(&mut site, id);
+            assert_eq!(status(&spawn(&mut site, id)), 422, "{id}");
+        }
     }
 }
