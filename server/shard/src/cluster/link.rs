@@ -4,6 +4,7 @@ use super::filter::Filter;
 use super::gateway::GatewayState;
 use super::remote_streams::stays_in_cluster;
 use super::reports::Role;
+use super::settings::Endpoint;
 use crate::base::ids::{AccountId, PublisherId, ShardId};
 use crate::base::reserved;
 use ringbolt_protocol::nats::link::Framing;
@@ -35,6 +36,13 @@ pub const REPLY_GROUP: &str = "$RB.reply.";
 
 /// Followed by the name of a cluster, this group tells other nodes of its streams. It receives no messages.
 pub const REMOTE_GROUP: &str = "$RB.remote.";
+
+/// Whether a name has the form of this server id. A cluster or a leaf node without a name takes such an id.
+pub fn is_generated_name(name: &str, server_id: &str) -> bool {
+    name.len() == server_id.len()
+        && name.starts_with('N')
+        && name.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit())
+}
 
 /// The group in which MQTT stores are announced, and in which their frames are sent.
 pub const MQTT_STORE_GROUP: &str = "$RB.mqtt.store";
@@ -136,12 +144,16 @@ pub struct Link {
     pub leaf: LeafState,
 }
 
-/// What MQTT stores and deletions need to know of a leaf link.
+/// What MQTT stores and tasks need to know of a leaf link.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub struct LeafState {
     /// The first configured address of a dialled peer, and its JetStream domain.
     pub remote: String,
     pub domain: String,
+    /// The remote's configured addresses, the address that was dialled, and the one that the peer advertises.
+    pub urls: Vec<Endpoint>,
+    pub dialled: Endpoint,
+    pub advertised: Endpoint,
     /// The peer has streams, though perhaps not in this account.
     pub has_streams: bool,
     /// The user of an accepted peer, and whether it has permissions.

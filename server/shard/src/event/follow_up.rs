@@ -34,6 +34,7 @@ pub enum FollowUp {
     EmptyResult(Box<ResultAddress>),
     Breaker(BreakerChange),
     Answer(ServerReply),
+    TaskRefusal(Box<TaskRefusal>),
     Gathered(Gathered),
     /// A client's permissions changed, so its subscriptions must be rechecked.
     RecheckPermissions(ConnectionId),
@@ -66,6 +67,15 @@ pub struct ServerReply {
     pub account: AccountId,
     pub reply: Box<[u8]>,
     pub words: Box<[u8]>,
+}
+
+/// A task request that this server may pass to no cluster now. `reply` includes the requester's origin.
+#[derive(Debug)]
+pub struct TaskRefusal {
+    pub account: AccountId,
+    pub reply: String,
+    pub correlation_id: u64,
+    pub why: String,
 }
 
 /// A finished gather request and its reply count.

@@ -269,6 +269,8 @@ pub struct MatchSet {
     pub is_exported: bool,
     /// A mapping may apply to a message that enters the account.
     pub is_mapped: bool,
+    /// The subject is a task request, and the set has only the servers that may answer it.
+    pub is_for_tasks: bool,
     /// The messages to publish singly before a run is offered to the queue groups again.
     pub singles_left: Cell<u16>,
     /// Groups came from several patterns and are not merged yet.
@@ -577,6 +579,7 @@ impl MatchSet {
     pub(super) fn clear(&mut self) {
         self.plain.clear();
         self.singles_left.set(0);
+        self.is_for_tasks = false;
         self.remote = ShardSet::default();
         self.groups.clear();
         self.streams = None;
@@ -596,6 +599,7 @@ impl MatchSet {
     /// of a task, and could answer in their place.
     #[cold]
     pub(super) fn keep_task_servers(&mut self) {
+        self.is_for_tasks = true;
         self.plain.clear();
         self.groups.clear();
         self.remote = ShardSet::default();

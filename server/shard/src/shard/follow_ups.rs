@@ -90,6 +90,7 @@ impl ShardState {
             FollowUp::EmptyResult(address) => self.bus.publish_empty_result(&address, turn),
             FollowUp::Breaker(change) => self.report_breaker(&change, turn),
             FollowUp::Answer(answer) => self.answer(&answer, turn),
+            FollowUp::TaskRefusal(refused) => self.bus.send_task_refusal(&refused, turn),
             FollowUp::Gathered(gathered) => self.bus.send_gather_end(&gathered, turn),
             FollowUp::RecheckPermissions(id) => self.pending_rechecks.push_back(id),
             FollowUp::Request(id, service, message) => self.pass_request_on(id, service, *message, turn),

@@ -3,7 +3,6 @@
 
 use crate::base::random::stable_hash;
 use crate::base::reserved;
-use crate::base::task_requests::is_task_request;
 use crate::budget::steps::{MEMBER_STEPS, steps_of, steps_of_text};
 use crate::bus::fan_out::{Deliverable, FanOut};
 use crate::cluster::Role;
@@ -62,7 +61,9 @@ impl FanOut<'_> {
         match peers.all() {
             [] => return taken,
             // A server that answers task requests passes none on.
-            _ if !match_set.streams().is_empty() && is_task_request(message.subject) => return taken,
+            _ if match_set.is_for_tasks => {
+                return match_set.streams().is_empty() && self.to_task_home(match_set, local, message, turn);
+            }
             [only @ PeerInterest { group: None, link, .. }] => {
                 turn.charge(link.outgoing.steps());
                 return taken
@@ -97,11 +98,8 @@ impl FanOut<'_> {
             // Local streams come before the cluster's, but a hub stores messages independently.
             let is_stored = name == STREAMS_GROUP
                 && (!match_set.streams().is_empty() || message.publication.header_options.is_stored);
-            let able: SmallVec<[_; 8]> = reached
-                .filter(|peer| {
-                    !is_stored || peer.link.role == Role::Spoke && !is_task_request(message.subject)
-                })
-                .collect();
+            let able: SmallVec<[_; 8]> =
+                reached.filter(|peer| !is_stored || peer.link.role == Role::Spoke).collect();
             let (group, key) = (match_set.group(name), balancing_key(name, message, turn));
             let importing = source.importing(name).filter(|_| !source.is_imported);
             let members = group.map_or(0, GroupMatch::members) + importing.map_or(0, |group| group.members);
@@ -167,7 +165,7 @@ impl FanOut<'_> {
         }
     }
 
-    fn send_to_chosen(
+    pub(super) fn send_to_chosen(
         &mut self,
         chosen: &mut [(&Link, &str)],
         local: &impl Deliverable,

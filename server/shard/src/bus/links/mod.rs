@@ -19,3 +19,4 @@ pub mod remote_streams;
 mod shared_interest;
 mod slow_readers;
 pub mod state;
+mod task_homes;

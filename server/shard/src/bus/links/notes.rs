@@ -98,6 +98,7 @@ impl Bus {
                 }
                 links.directory.insert(link.id, Rc::clone(&link));
                 links.count_place(&link, true);
+                links.task_homes.on_link_up(&link, turn.now);
                 if let Some(view) = self.accounts.shared_index.as_ref().filter(|_| !link.is_leaf()) {
                     view.add_link(Rc::clone(&link));
                 }
@@ -134,6 +135,7 @@ impl Bus {
             }
             Note::Region(name, report) => self.apply_region_report(name, report, turn),
             Note::ForgetCluster(name) => self.announcer().forget_remote_streams(&name, false, turn),
+            Note::TaskHome(account, home) => links.task_homes.add(account, *home),
             Note::SlowReader { shard, account, subject, is_slow } => {
                 let topic = Topic::new(account, &subject, Some(SLOW_GROUP));
                 self.announcer().record_interest(&topic, &Holder::Clients(shard), is_slow.into(), turn);

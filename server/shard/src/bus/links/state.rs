@@ -2,6 +2,7 @@
 
 use super::backlog::Backlog;
 use super::peer_memory::SharedInterest;
+use super::task_homes::TaskHomes;
 use crate::ack_groups::peer_offers::PeerOffers;
 use crate::base::ids::{AccountId, ConnectionId, Nanos, ShardId, ShardSet};
 use crate::cluster::LeafRemote;
@@ -54,6 +55,7 @@ pub struct Links {
     pub domain: String,
     pub remote_streams: RemoteStreams,
     pub regions: Regions,
+    pub(super) task_homes: TaskHomes,
     /// This server has streams, and knows all those of its cluster.
     pub knows_all_streams: bool,
     /// This shard's dials that have no result yet.

@@ -217,6 +217,9 @@ impl LinkClient {
         LeafState {
             remote: self.remote().map(|remote| remote.identity()).unwrap_or_default(),
             domain: self.info.domain.clone(),
+            urls: self.remote().iter().flat_map(|own| &own.urls).map(|url| url.endpoint.clone()).collect(),
+            dialled: self.attempt.as_ref().map(|own| own.dial.endpoint.clone()).unwrap_or_default(),
+            advertised: Endpoint { host: self.info.host.clone(), port: self.info.port },
             has_streams: self.connect.jetstream || self.info.jetstream,
             user: user.unwrap_or_default().to_owned(),
             is_restricted,

@@ -3,6 +3,7 @@
 mod authors;
 mod denials;
 mod events;
+mod homes;
 mod ids;
 mod matrix;
 mod operations;
