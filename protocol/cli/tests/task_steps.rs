@@ -319,12 +319,19 @@ fn deletion_of_a_tenant_names_the_leaf_nodes_that_have_tasks() {
         prints 0 'Deleted 0' ringbolt task delete-tenant t --this-region
         prints 0 'Deleted 1' ringbolt task delete-tenant t --cancel -s 127.0.0.1:7703"#,
     );
-    // This leaf node may not announce its streams.
+    // This leaf node may not announce its streams. The hub remembers it across a restart.
     isolated(
         r#"serve --streams-directory hub --leaf 127.0.0.1:7422
+        hub=$!
         printf '[[leaf_remotes]]\nurls = ["nats://127.0.0.1"]\ndeny_imports = ["$JS.>"]' >toml
         serve --name silent --config toml --streams-directory leaf --native 127.0.0.1:0 --nats off --admin off
-        await prints 6 'tasks (silent)' ringbolt task delete-tenant t"#,
+        await prints 6 'tasks (silent)' ringbolt task delete-tenant t
+        stop
+        kill -INT $hub; wait $hub
+        serve --streams-directory hub --leaf 127.0.0.1:7422
+        prints 6 'tasks (silent)' ringbolt task delete-tenant t
+        ringbolt nodes forget silent
+        await prints 0 'Deleted 0' ringbolt task delete-tenant t"#,
     );
 }
 

@@ -155,6 +155,11 @@ impl Ledger {
         self.entries.get(topic)
     }
 
+    /// The first entry that does not precede this topic.
+    pub fn first_from(&self, topic: &Topic) -> Option<(&Topic, &Entry)> {
+        self.entries.range(topic..).next()
+    }
+
     pub fn after(&self, topic: &Topic) -> Option<(&Topic, &Entry)> {
         self.entries.range((Bound::Excluded(topic), Bound::Unbounded)).next()
     }

@@ -2,7 +2,7 @@
 
 use super::filter::Filter;
 use super::gateway::GatewayState;
-use super::remote_streams::stays_in_cluster;
+use super::remote_streams::{TASK_LEAF_PATTERN, stays_in_cluster};
 use super::reports::Role;
 use super::settings::Endpoint;
 use crate::base::ids::{AccountId, PublisherId, ShardId};
@@ -36,6 +36,10 @@ pub const REPLY_GROUP: &str = "$RB.reply.";
 
 /// Followed by the name of a cluster, this group tells other nodes of its streams. It receives no messages.
 pub const REMOTE_GROUP: &str = "$RB.remote.";
+
+/// Followed by the name of a leaf node with tasks, this group tells other servers of it. Version 0.6.0 would
+/// reject a reserved group that is no [streams group](is_streams_group).
+pub const TASK_LEAF_GROUP: &str = "$RB.streams.leaf.";
 
 /// Whether a name has the form of this server id. A cluster or a leaf node without a name takes such an id.
 pub fn is_generated_name(name: &str, server_id: &str) -> bool {
@@ -288,6 +292,7 @@ impl Link {
             && (self.shares_work() || !group.is_some_and(|name| name.starts_with(CAPACITY_GROUP)))
             && (self.shares_remote_streams() || !group.is_some_and(|name| name.starts_with(REMOTE_GROUP)))
             && !(self.is_gateway() && group == Some(STREAMS_GROUP) && stays_in_cluster(pattern))
+            && (pattern != TASK_LEAF_PATTERN || self.is_ringbolt && !self.is_leaf())
             && !self.excludes(pattern, true)
             && self.incoming.allows_interest(pattern, group.map(permitted_group), self.role)
     }

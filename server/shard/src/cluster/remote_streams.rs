@@ -20,6 +20,8 @@ pub const API_PATTERN: &str = "$JS.API.>";
 pub const DEAD_LETTERS_STREAM: &str = "DEAD_LETTERS";
 /// The pattern that announces a stream with the name `TASKS`.
 pub const TASK_STREAM_PATTERN: &str = "$JS.ACK.TASKS.>";
+/// The pattern that stands for the tasks of a leaf node. No message has this subject.
+pub const TASK_LEAF_PATTERN: &str = "$RB.leaf-tasks";
 /// No account has this name. Under it, a cluster's one pattern is the tags of its nodes, as JSON.
 pub const NODES_ACCOUNT: &str = "";
 /// Far above the streams that the memory of a cluster allows.
@@ -72,6 +74,11 @@ impl RemotePattern {
             |rest: &str| rest.starts_with("FC.") || rest.starts_with("SNAPSHOT.") || rest.ends_with(".API.>");
         stream_in(pattern).is_some()
             || !pattern.strip_prefix("$JS.").is_some_and(is_request) && !is_task_request(pattern)
+    }
+
+    /// Whether `cluster` names a leaf node with tasks. The file has such entries, but the table does not.
+    pub fn is_of_leaf(&self) -> bool {
+        self.pattern == TASK_LEAF_PATTERN
     }
 
     /// Whether a stream stores the messages that match the pattern.

@@ -75,4 +75,7 @@ pub struct ClusterStatus {
     /// The other clusters that are known to have streams, with their number.
     #[doc(hidden)]
     pub remote_streams: Vec<(String, usize)>,
+    /// The leaf nodes that are remembered to have tasks.
+    #[doc(hidden)]
+    pub task_leaves: std::collections::BTreeSet<String>,
 }

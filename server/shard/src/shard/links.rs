@@ -68,6 +68,7 @@ impl Shard {
                 .counts()
                 .map(|(name, count)| (name.to_owned(), count))
                 .collect(),
+            task_leaves: links.task_leaves.iter().map(|key| key.cluster.clone()).collect(),
             connect_urls: links.connect_urls(false, links.is_leaving),
             websocket_urls: links.connect_urls(true, links.is_leaving),
         }

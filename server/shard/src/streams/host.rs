@@ -713,7 +713,8 @@ impl Host for ShardHost<'_, '_> {
     fn other_regions(&self, account: &str) -> Vec<String> {
         let links = &self.bus.sinks.links;
         let regions = links.remote_streams.of_pattern(account, API_PATTERN).map(|(key, _)| &*key.cluster);
-        let leaves = self.state.accounts.get(account).into_iter().flat_map(|&id| links.leaves_with_tasks(id));
+        let leaves = self.state.accounts.get(account).into_iter();
+        let leaves = leaves.flat_map(|&id| links.leaves_with_tasks(id, &self.bus.sinks.server_id));
         regions.chain(leaves).map(str::to_owned).collect()
     }
 

@@ -92,7 +92,8 @@ pub(super) async fn operate(state: &AdminState, path: &str, query: &Query<'_>) -
     ask(state, &account, &subject, body.to_string().into()).await
 }
 
-/// Has this cluster forget the streams of another, so that their names and subjects are free.
+/// Has this cluster forget the streams of another, so that their names and subjects are free, or the
+/// tasks of a leaf node.
 async fn forget(state: &AdminState, query: &Query<'_>) -> Result<Value, Response> {
     let name = query.text("cluster").filter(|_| form_urlencoded::parse(query.0.as_bytes()).count() == 1);
     let name = name.ok_or((400, TEXT, format!("{FORGET} takes one parameter, 'cluster'\n")))?;
@@ -102,7 +103,8 @@ async fn forget(state: &AdminState, query: &Query<'_>) -> Result<Value, Response
         return refusal(format!("cluster '{quoted}' is connected, so its streams exist"));
     }
     let known = status.remote_streams.iter().find(|(other, _)| *other == name);
-    let Some(((_, streams), shards)) = known.zip(state.query_sender.as_ref()) else {
+    let known = known.map(|&(_, streams)| streams).or(status.task_leaves.contains(&*name).then_some(0));
+    let Some((streams, shards)) = known.zip(state.query_sender.as_ref()) else {
         return refusal(format!("this server knows of no streams in a cluster '{quoted}'"));
     };
     shards.query(0, ShardQuery::Link(LinkEvent::ForgetCluster(name.to_string())));

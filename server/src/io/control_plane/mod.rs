@@ -85,11 +85,11 @@ pub fn open(
     if config.trust.sync_interval_nanos().is_some() {
         spawn("peers", Box::new(|_, state| admin::report_peers(state)))?;
     }
-    if let Some(streams) = state.info.streams.as_ref().filter(|_| config.links.gateway.is_some()) {
+    if let Some(streams) = state.info.streams.as_ref().filter(|_| config.links.is_enabled) {
         let file = RemoteStreamsFile::open(&streams.directory, streams.keys.clone());
+        let patterns = file.patterns.iter().filter(|key| key.is_of_leaf() || config.links.gateway.is_some());
         for shard in 0..shards as ShardId {
-            control
-                .send_command(shard, ControlCommand::RemoteStreams(file.patterns.iter().cloned().collect()));
+            control.send_command(shard, ControlCommand::RemoteStreams(patterns.clone().cloned().collect()));
         }
         spawn("remote streams", Box::new(move |_, _| file.keep_current(&remote_streams)))?;
     }

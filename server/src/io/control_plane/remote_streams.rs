@@ -1,5 +1,6 @@
 //! Saves what the server knows of other clusters' streams, so that it creates no twin if it restarts while
 //! such a cluster is unreachable. The file is a cache: a connected cluster announces its streams again.
+//! It also has the names of the leaf nodes with tasks.
 
 use crate::io::channels::control::{QueueReceiver, RemoteStreamChange};
 use crate::io::files::replace;

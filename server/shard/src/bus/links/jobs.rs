@@ -151,6 +151,7 @@ impl Bus {
                 self.update_server_interest(account, turn);
                 if is_new {
                     self.announcer().announce_remote_streams(account, turn);
+                    self.announcer().announce_task_leaves(account, turn);
                 }
                 let ports = self.sinks.links.ports.values().filter(|port| is_new && port.link.is_route());
                 for link in ports.map(|port| Rc::clone(&port.link)).collect::<Vec<_>>() {

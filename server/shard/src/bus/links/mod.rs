@@ -20,3 +20,4 @@ mod shared_interest;
 mod slow_readers;
 pub mod state;
 mod task_homes;
+mod task_leaves;

@@ -102,6 +102,7 @@ impl Bus {
                 if let Some(view) = self.accounts.shared_index.as_ref().filter(|_| !link.is_leaf()) {
                     view.add_link(Rc::clone(&link));
                 }
+                self.remember_leaf_if_silent(&link, turn);
                 self.mqtt.on_link_up(link);
             }
             Note::Interest { link, account, key, weight } => {
@@ -134,7 +135,10 @@ impl Bus {
                 self.announcer().forget_remote_streams(&link.gateway.cluster, true, turn);
             }
             Note::Region(name, report) => self.apply_region_report(name, report, turn),
-            Note::ForgetCluster(name) => self.announcer().forget_remote_streams(&name, false, turn),
+            Note::ForgetCluster(name) => {
+                self.announcer().forget_remote_streams(&name, false, turn);
+                self.forget_task_leaf(&name, turn);
+            }
             Note::TaskHome(account, home) => links.task_homes.add(account, *home),
             Note::SlowReader { shard, account, subject, is_slow } => {
                 let topic = Topic::new(account, &subject, Some(SLOW_GROUP));

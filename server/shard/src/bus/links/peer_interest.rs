@@ -184,6 +184,14 @@ impl Bus {
         if link.role == Role::Outbound && group == Some(STREAMS_GROUP) {
             self.apply_gateway_stream(&link, (account, pattern), weight > 0, turn);
         }
+        if pattern.starts_with('$') && !link.is_gateway() {
+            self.remember_announced_leaf(
+                &link,
+                (account, pattern, group),
+                (origin.as_deref(), weight > 0),
+                turn,
+            );
+        }
         let is_reply = group.is_some_and(|name| name.starts_with(REPLY_GROUP));
         let holder = if is_reply { Holder::Requester } else { Holder::Peer };
         let holder = holder(Rc::clone(&link), origin.clone());

@@ -1,27 +1,19 @@
 //! What the clusters of a supercluster know of each other's nodes. That decides where a stream with placement
-//! tags is created, and whether a node whose only route is itself may form a cluster. A deletion also names
-//! the leaf nodes with tasks as regions.
+//! tags is created, and whether a node whose only route is itself may form a cluster.
 
 use super::remote_streams::Location;
 use super::state::Links;
-use crate::base::ids::AccountId;
 use crate::budget::steps::steps_of_text;
 use crate::bus::Bus;
-use crate::cluster::Role;
-use crate::cluster::ledger::{Holder, Topic};
-use crate::cluster::link::{Link, Place};
+use crate::cluster::link::Link;
 use crate::cluster::notes::RegionReport;
-use crate::cluster::remote_streams::{API_PATTERN, NODES_ACCOUNT, RemotePattern, TASK_STREAM_PATTERN};
+use crate::cluster::remote_streams::{API_PATTERN, NODES_ACCOUNT, RemotePattern};
 use crate::event::turn::Turn;
 use crate::monitoring::incidents::{Incident, Severity, quoted};
 use ringbolt_streams::WantedNodes;
-use std::collections::BTreeSet;
-use std::iter::successors;
 
 /// A node waits this long before it forms a cluster alone. Running peers dial their seed once per second.
 const ALONE_NANOS: u64 = 4_000_000_000;
-/// Keeps the answer to a deletion small.
-const NAMED_LEAVES_MAX: usize = 256;
 
 impl Links {
     fn entry_of_nodes(&self, cluster: &str) -> Option<&RemotePattern> {
@@ -48,25 +40,6 @@ impl Links {
         }
         let clusters = self.remote_streams.of_pattern(account, API_PATTERN);
         self.locate(clusters.filter(|(key, _)| wanted.are_among(&self.nodes_of(&key.cluster, turn))))
-    }
-
-    /// Names the first leaf nodes of this cluster that announce the account's stream of tasks. A leaf node of
-    /// this server that may not announce it counts if it has streams at all.
-    pub fn leaves_with_tasks(&self, account: AccountId) -> BTreeSet<&str> {
-        let first = Topic::new(account, TASK_STREAM_PATTERN, None);
-        let grouped = successors(self.ledger.after(&first), |(topic, _)| self.ledger.after(topic))
-            .take_while(|(topic, _)| topic.account == account && topic.pattern == first.pattern);
-        let entries = self.ledger.get(&first).into_iter().chain(grouped.map(|(_, entry)| entry));
-        let announced = entries.flat_map(|entry| &entry.shares).filter_map(|share| match &share.holder {
-            Holder::Peer(link, origin) if matches!(link.role, Role::Hub | Role::Route) => origin.as_deref(),
-            _ => None,
-        });
-        let silent = self.directory.values().filter(|link| {
-            let is_leaf = link.role == Role::Hub && link.place == Place::Leaf(account) && link.is_up.get();
-            let may_announce = || link.outgoing.allows_interest(TASK_STREAM_PATTERN, None, link.role);
-            is_leaf && link.is_ringbolt && link.leaf.has_streams && !may_announce()
-        });
-        announced.chain(silent.map(|link| &*link.origin)).take(NAMED_LEAVES_MAX).collect()
     }
 
     /// Whether the cluster of a gateway's peer has, or last had, other servers too.

@@ -73,7 +73,7 @@ impl Links {
         counters.set(Counter::StreamConflicts, self.remote_streams.conflicts);
     }
 
-    fn remote_pattern(&self, account: AccountId, pattern: &str, cluster: &str) -> RemotePattern {
+    pub(super) fn remote_pattern(&self, account: AccountId, pattern: &str, cluster: &str) -> RemotePattern {
         let account = self.name_of(account).to_owned();
         RemotePattern { account, pattern: pattern.to_owned(), cluster: cluster.to_owned() }
     }
@@ -98,7 +98,11 @@ impl Announcer<'_> {
     /// Takes the patterns that this server remembered when it last stopped.
     pub fn restore_remote_streams(&mut self, patterns: &[RemotePattern], turn: &mut Turn<'_>) {
         for key in patterns {
-            self.edit_remote_stream(key, turn, |sources| sources.is_remembered = true);
+            if key.is_of_leaf() {
+                self.restore_task_leaf(key, turn);
+            } else {
+                self.edit_remote_stream(key, turn, |sources| sources.is_remembered = true);
+            }
         }
     }
 

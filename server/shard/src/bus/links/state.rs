@@ -11,7 +11,7 @@ use crate::cluster::gateway::{NameHash, RecentInterest, ReplyPrefix};
 use crate::cluster::ledger::{Holder, Ledger, Topic};
 use crate::cluster::link::{Link, LinkId, Place};
 use crate::cluster::notes::{Attempt, View};
-use crate::cluster::remote_streams::RemoteStreams;
+use crate::cluster::remote_streams::{RemotePattern, RemoteStreams};
 use crate::cluster::{LinkSettings, Role};
 use crate::event::turn::Turn;
 use crate::metrics::{Counter, Counters};
@@ -56,6 +56,8 @@ pub struct Links {
     pub remote_streams: RemoteStreams,
     pub regions: Regions,
     pub(super) task_homes: TaskHomes,
+    /// The leaf nodes that have had tasks, each as the `cluster` of its entry.
+    pub task_leaves: BTreeSet<RemotePattern>,
     /// This server has streams, and knows all those of its cluster.
     pub knows_all_streams: bool,
     /// This shard's dials that have no result yet.

@@ -221,9 +221,10 @@ impl LinkClient {
         }
     }
 
-    /// Asks another node to forget the streams of a cluster.
+    /// Asks another node to forget the streams of a cluster, or the tasks of a leaf node.
     pub fn ask_to_forget(&self, cluster: &str, bus: &mut Bus, turn: &mut Turn<'_>) {
-        if self.link.as_ref().is_some_and(|link| link.spreads_clusters() && link.shares_streams) {
+        let is_first_route = |link: &Link| matches!(link.place, Place::Only | Place::Pooled(0));
+        if self.link.as_ref().is_some_and(|link| link.is_ringbolt && is_first_route(link)) {
             let extension = InfoExtension { forget_streams: true, ..InfoExtension::default() };
             self.send_gossip(cluster.to_owned(), extension, bus, turn);
         }

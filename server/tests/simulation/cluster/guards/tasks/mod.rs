@@ -5,6 +5,7 @@ mod denials;
 mod events;
 mod homes;
 mod ids;
+mod leaves;
 mod matrix;
 mod operations;
 mod owners;
