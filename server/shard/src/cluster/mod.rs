@@ -16,6 +16,7 @@ pub(crate) mod notes;
 pub(crate) mod remote_streams;
 mod reports;
 mod settings;
+pub(crate) mod task_homes;
 
 pub use events::{Dial, DialTarget, LinkEffect, LinkEvent, LinkOpening};
 #[doc(hidden)]

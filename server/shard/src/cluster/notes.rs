@@ -1,9 +1,9 @@
 //! What the shards of one server tell each other about links.
 
 use super::events::Dial;
-use super::filter::Filter;
 use super::link::{ChannelId, Link, LinkId, Place};
 use super::settings::{Endpoint, LeafRemote, Url};
+use super::task_homes::TaskHome;
 use crate::auth::Permissions;
 use crate::base::ids::{AccountId, ConnectionId, PublisherId, ShardId};
 use crate::monitoring::traces::TracePart;
@@ -88,19 +88,6 @@ pub enum Note {
         pattern: String,
     },
     TaskHome(AccountId, Box<TaskHome>),
-}
-
-/// A cluster that has had an account's task requests.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct TaskHome {
-    /// A link to it, which may have closed.
-    pub link: Link,
-    /// Otherwise the hub has plain interest, perhaps of a subscriber. Such a home binds only its remote.
-    pub has_streams: bool,
-    /// The rules that kept its first request from other clusters. What they allow gets a home of its own.
-    pub passed_over: Vec<Filter>,
-    /// The time of its first request.
-    pub since: u64,
 }
 
 /// The permissions of a queue group's member that may not receive all subjects of its pattern.

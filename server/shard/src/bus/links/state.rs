@@ -2,7 +2,6 @@
 
 use super::backlog::Backlog;
 use super::peer_memory::SharedInterest;
-use super::task_homes::TaskHomes;
 use crate::ack_groups::peer_offers::PeerOffers;
 use crate::base::ids::{AccountId, ConnectionId, Nanos, ShardId, ShardSet};
 use crate::cluster::LeafRemote;
@@ -12,6 +11,7 @@ use crate::cluster::ledger::{Holder, Ledger, Topic};
 use crate::cluster::link::{Link, LinkId, Place};
 use crate::cluster::notes::{Attempt, View};
 use crate::cluster::remote_streams::{RemotePattern, RemoteStreams};
+use crate::cluster::task_homes::TaskHomes;
 use crate::cluster::{LinkSettings, Role};
 use crate::event::turn::Turn;
 use crate::metrics::{Counter, Counters};

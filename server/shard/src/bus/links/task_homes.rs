@@ -1,18 +1,16 @@
 //! Keeps the task requests of a server without streams with the cluster that has had them. Another cluster
 //! knows none of its tasks, and would run a repeated submission again.
-//!
-//! The first request makes a cluster the account's *home*. The rules of links may give capabilities different
-//! homes. A shard tells the others of a new home, and the oldest counts, so all shards come to agree.
 
 use super::choice::Chosen;
 use super::state::Links;
-use crate::base::ids::{AccountId, Nanos};
+use crate::base::ids::AccountId;
 use crate::budget::steps::{MEMBER_STEPS, steps_of_text};
 use crate::bus::Bus;
 use crate::bus::fan_out::{Deliverable, FanOut};
 use crate::bus::sinks::Sinks;
-use crate::cluster::link::{Link, Place, STREAMS_GROUP, is_generated_name};
-use crate::cluster::notes::{Note, TaskHome};
+use crate::cluster::link::{Link, Place, STREAMS_GROUP};
+use crate::cluster::notes::Note;
+use crate::cluster::task_homes::{TaskHome, TaskHomes, has_cluster_name, is_same_cluster};
 use crate::cluster::{LeafRemote, Role};
 use crate::event::follow_up::{FollowUp, TaskRefusal};
 use crate::event::turn::Turn;
@@ -23,91 +21,8 @@ use crate::monitoring::incidents::{Incident, Severity, quoted};
 use crate::router::{MatchSet, PeerInterest};
 use ringbolt_streams::task_protocol::refusal;
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
-
-/// A new link has this long to announce its interest and to measure its round trip.
-const SETTLE_NANOS: u64 = 1_000_000_000;
 
 type Peers<'p> = SmallVec<[&'p PeerInterest; 8]>;
-
-#[derive(Debug, Default)]
-pub struct TaskHomes {
-    /// The server's own cluster comes first, and then the oldest.
-    by_account: BTreeMap<AccountId, Vec<TaskHome>>,
-    /// When the last link to a hub or a region will have settled.
-    settled_at: Nanos,
-}
-
-impl TaskHomes {
-    fn of(&self, account: AccountId) -> &[TaskHome] {
-        self.by_account.get(&account).map_or(&[], |homes| homes)
-    }
-
-    pub(super) fn add(&mut self, account: AccountId, home: TaskHome) {
-        let homes = self.by_account.entry(account).or_default();
-        homes.push(home);
-        homes.sort_by_key(|home| (!home.link.is_route(), home.since, home.link.id));
-    }
-
-    /// A home follows the name, the addresses and the rules of its latest hub.
-    pub(super) fn on_link_up(&mut self, link: &Link, now: Nanos) {
-        if matches!(link.role, Role::Spoke | Role::Outbound) {
-            self.settled_at = Nanos(now.0 + SETTLE_NANOS);
-        }
-        if let Place::Leaf(account) = link.place {
-            let homes = self.by_account.get_mut(&account).into_iter().flatten();
-            homes.filter(|home| is_same_cluster(&home.link, link)).for_each(|home| home.link = link.clone());
-        }
-    }
-
-    /// Whether a request may take this link. The streams of the server's own cluster always come first.
-    fn allow(&self, account: AccountId, subject: &str, link: &Link) -> bool {
-        let binds =
-            |home: &&TaskHome| (home.has_streams || is_same_way(&home.link, link)) && home.covers(subject);
-        link.is_route()
-            || self.of(account).iter().find(binds).is_none_or(|it| is_same_cluster(&it.link, link))
-    }
-}
-
-impl TaskHome {
-    fn covers(&self, subject: &str) -> bool {
-        self.link.may_send(subject) && !self.passed_over.iter().any(|rules| rules.allows(subject))
-    }
-}
-
-/// Whether both are routes, gateways to one region, or links of one remote.
-fn is_same_way(one: &Link, other: &Link) -> bool {
-    one.role == other.role
-        && one.leaf.remote == other.leaf.remote
-        && (one.role != Role::Outbound || one.gateway.cluster == other.gateway.cluster)
-}
-
-/// A generated name changes with a restart, and so tells nothing. nats-server generates 22 characters.
-fn has_generated_name(hub: &Link) -> bool {
-    is_generated_name(&hub.origin, &hub.server_id) || !hub.is_ringbolt && hub.origin.len() == 22
-}
-
-/// A single server may state its own name as that of its cluster.
-fn has_cluster_name(hub: &Link) -> bool {
-    !hub.origin.is_empty() && hub.origin != hub.server_name && !has_generated_name(hub)
-}
-
-fn is_same_cluster(one: &Link, other: &Link) -> bool {
-    let is_reached =
-        |hub: &Link, by: &Link| [&hub.leaf.dialled, &hub.leaf.advertised].contains(&&by.leaf.dialled);
-    if one == other || one.role != Role::Spoke || !is_same_way(one, other) {
-        is_same_way(one, other)
-    } else if has_cluster_name(one) && has_cluster_name(other) {
-        one.origin == other.origin
-    } else {
-        has_generated_name(one) && has_generated_name(other)
-            || !one.origin.is_empty() && one.origin == other.origin
-            || one.server_name == other.server_name
-            || one.leaf.urls.len() == 1 && one.leaf.urls == other.leaf.urls
-            || is_reached(one, other)
-            || is_reached(other, one)
-    }
-}
 
 fn describe(link: &Link) -> String {
     match link.role {
