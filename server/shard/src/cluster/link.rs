@@ -2,8 +2,9 @@
 
 use super::filter::Filter;
 use super::gateway::GatewayState;
-use super::remote_streams::stays_in_cluster;
+use super::remote_streams::{TASK_LEAF_PATTERN, stays_in_cluster};
 use super::reports::Role;
+use super::settings::Endpoint;
 use crate::base::ids::{AccountId, PublisherId, ShardId};
 use crate::base::reserved;
 use ringbolt_protocol::nats::link::Framing;
@@ -35,6 +36,17 @@ pub const REPLY_GROUP: &str = "$RB.reply.";
 
 /// Followed by the name of a cluster, this group tells other nodes of its streams. It receives no messages.
 pub const REMOTE_GROUP: &str = "$RB.remote.";
+
+/// Followed by the name of a leaf node with tasks, this group tells other servers of it. Version 0.6.0 would
+/// reject a reserved group that is no [streams group](is_streams_group).
+pub const TASK_LEAF_GROUP: &str = "$RB.streams.leaf.";
+
+/// Whether a name has the form of this server id. A cluster or a leaf node without a name takes such an id.
+pub fn is_generated_name(name: &str, server_id: &str) -> bool {
+    name.len() == server_id.len()
+        && name.starts_with('N')
+        && name.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit())
+}
 
 /// The group in which MQTT stores are announced, and in which their frames are sent.
 pub const MQTT_STORE_GROUP: &str = "$RB.mqtt.store";
@@ -146,12 +158,16 @@ pub struct Link {
     pub leaf: LeafState,
 }
 
-/// What MQTT stores and deletions need to know of a leaf link.
+/// What MQTT stores and tasks need to know of a leaf link.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub struct LeafState {
     /// The first configured address of a dialled peer, and its JetStream domain.
     pub remote: String,
     pub domain: String,
+    /// The remote's configured addresses, the address that was dialled, and the one that the peer advertises.
+    pub urls: Vec<Endpoint>,
+    pub dialled: Endpoint,
+    pub advertised: Endpoint,
     /// The peer has streams, though perhaps not in this account.
     pub has_streams: bool,
     /// The user of an accepted peer, and whether it has permissions.
@@ -287,6 +303,7 @@ impl Link {
             && (self.shares_work() || !group.is_some_and(|name| name.starts_with(CAPACITY_GROUP)))
             && (self.shares_remote_streams() || !group.is_some_and(|name| name.starts_with(REMOTE_GROUP)))
             && !(self.is_gateway() && group == Some(STREAMS_GROUP) && stays_in_cluster(pattern))
+            && (pattern != TASK_LEAF_PATTERN || self.is_ringbolt && !self.is_leaf())
             && !self.excludes(pattern, true)
             && self.incoming.allows_interest(pattern, group.map(permitted_group), self.role)
     }

@@ -3,6 +3,7 @@
 use super::events::Dial;
 use super::link::{ChannelId, Link, LinkId, Place};
 use super::settings::{Endpoint, LeafRemote, Url};
+use super::task_homes::TaskHome;
 use crate::auth::Permissions;
 use crate::base::ids::{AccountId, ConnectionId, PublisherId, ShardId};
 use crate::monitoring::traces::TracePart;
@@ -86,6 +87,7 @@ pub enum Note {
         account: AccountId,
         pattern: String,
     },
+    TaskHome(AccountId, Box<TaskHome>),
 }
 
 /// The permissions of a queue group's member that may not receive all subjects of its pattern.

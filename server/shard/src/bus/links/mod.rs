@@ -19,3 +19,5 @@ pub mod remote_streams;
 mod shared_interest;
 mod slow_readers;
 pub mod state;
+mod task_homes;
+mod task_leaves;

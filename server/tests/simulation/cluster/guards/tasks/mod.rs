@@ -3,7 +3,9 @@
 mod authors;
 mod denials;
 mod events;
+mod homes;
 mod ids;
+mod leaves;
 mod matrix;
 mod operations;
 mod owners;
