@@ -124,7 +124,10 @@ impl Failure {
 
     pub(super) fn resolve(self, witness: &Witness) -> Failure {
         let (cause, is_in_doubt) = witness.resolve(&self.reason, &self.cause);
-        let detail = if is_in_doubt { format!("{}\n{DOUBT}", self.detail) } else { self.detail.clone() };
+        if !is_in_doubt {
+            return Failure { cause, ..self };
+        }
+        let detail = format!("{}\n{DOUBT}", if self.has_detail() { &self.detail } else { &self.reason });
         Failure { cause, ..self }.with_detail(detail)
     }
 
