@@ -40,8 +40,13 @@ pub fn command() -> Command {
                 arg!(--"accept-data-loss" "Confirm that acknowledged writes may be lost"),
             ),
             Command::new("forget")
-                .about("Free the stream names and subjects of another cluster that is gone for good")
-                .arg(Arg::new("remote").value_name("CLUSTER").required(true).help("Name of that cluster")),
+                .about("Forget the streams of another cluster, or the tasks of a leaf node, that is gone")
+                .arg(
+                    Arg::new("remote")
+                        .value_name("CLUSTER")
+                        .required(true)
+                        .help("Name of that cluster or leaf node"),
+                ),
         ])
 }
 

@@ -43,7 +43,7 @@ interface DurableOptions {
   inflight?: number;
   /** Runs one job at a time for each subject, or for each value of a header. */
   ordered?: "subject" | `header:${string}`;
-  /** Replaces the options of an existing group, which otherwise stay in effect. */
+  /** Replaces the options of an existing group, which may otherwise refuse this worker. */
   update?: boolean;
 }
 
