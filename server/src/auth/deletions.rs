@@ -28,7 +28,7 @@ impl AuthService {
         let record = |(key, at)| (key, Record { at, is_deleted: true, ..Record::default() });
         self.deletions = store.renamed().into_iter().map(record).collect();
         match store.note(NOTE).map(|text| serde_json::from_str::<Deletions>(&text)) {
-            Some(Ok(noted)) => self.deletions.extend(noted),
+            Some(Ok(noted)) => self.deletions.extend(noted.into_iter().filter(|(key, _)| is_key(key, "A"))),
             Some(Err(cause)) => self.warn_of_resolver(&format!("{NOTE} is damaged and is ignored: {cause}")),
             None => {}
         }

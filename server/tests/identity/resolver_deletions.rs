@@ -228,6 +228,19 @@ fn records_of_version_0_6_0_remove_nothing_and_can_undo_a_deletion() {
 }
 
 #[test]
+fn record_with_a_damaged_key_is_ignored() {
+    let realm = Realm::new();
+    let [(damaged, _), (deleted, jwt), (kept, _)] = [(); 3].map(|()| realm.shared_account(&["a"]));
+    realm.delete(&realm.start("a", &[], SELDOM), &[&damaged, &deleted]);
+    let path = realm.directory("a").join("deletions.json");
+    let records = std::fs::read_to_string(&path).expect("a file");
+    std::fs::write(path, records.replace(&damaged.public_key(), &damaged.public_key()[1..])).expect("a file");
+    realm.put("a", &deleted, &jwt);
+    let node = realm.start("a", &[], SELDOM);
+    assert!(admits(&node, &kept) && !admits(&node, &deleted));
+}
+
+#[test]
 fn leaf_node_learns_of_a_deletion_from_its_hub() {
     let realm = Realm::new();
     let (key, _) = realm.shared_account(&["hub", "leaf"]);
