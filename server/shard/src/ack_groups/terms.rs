@@ -60,43 +60,56 @@ enum Wish {
     Balance,
 }
 
-/// The number of subscribed members with each wish.
 #[derive(Debug, Default)]
-pub struct Wishes(BTreeMap<Wish, u32>);
+pub struct Wishes {
+    /// The number of subscribed members with each wish.
+    counts: BTreeMap<Wish, u32>,
+    /// The group's values when the latest member joined that left them out.
+    followed_pending: Option<u32>,
+    followed_reserve: Option<u32>,
+}
 
 impl Wishes {
     pub fn bytes(&self) -> usize {
-        if self.0.is_empty() { 0 } else { NODE_BYTES + self.0.len() * WISH_BYTES }
+        if self.counts.is_empty() { 0 } else { NODE_BYTES + self.counts.len() * WISH_BYTES }
     }
 
     pub fn has_balance(&self) -> bool {
-        self.0.contains_key(&Wish::Balance)
+        self.counts.contains_key(&Wish::Balance)
     }
 
     pub fn add(&mut self, terms: &Terms, group: &mut AckOptions) {
-        terms.wishes().for_each(|wish| *self.0.entry(wish).or_default() += 1);
+        if terms.pending_max.is_none() {
+            self.followed_pending = Some(group.pending_max);
+        }
+        if terms.reserve.is_none() {
+            self.followed_reserve = Some(group.reserve);
+        }
+        terms.wishes().for_each(|wish| *self.counts.entry(wish).or_default() += 1);
         self.apply(group);
     }
 
     pub fn remove(&mut self, terms: &Terms, group: &mut AckOptions) {
         for wish in terms.wishes() {
-            let count = self.0.remove(&wish).expect("the wish was counted");
-            self.0.extend((count > 1).then(|| (wish, count - 1)));
+            let count = self.counts.remove(&wish).expect("the wish was counted");
+            self.counts.extend((count > 1).then(|| (wish, count - 1)));
         }
         // An empty map keeps a node.
-        if self.0.is_empty() {
-            self.0.clear();
+        if self.counts.is_empty() {
+            self.counts.clear();
         }
         self.apply(group);
     }
 
-    /// The highest values apply. One that no member states any more stays.
+    /// The highest stated values apply, or else those that the remaining members have followed.
     fn apply(&self, group: &mut AckOptions) {
-        if let Some((&Wish::Pending(most), _)) = self.0.range(..Wish::Reserve(0)).next_back() {
-            group.pending_max = most;
-        }
-        if let Some((&Wish::Reserve(slots), _)) = self.0.range(..Wish::Balance).next_back() {
-            group.reserve = slots;
-        }
+        group.pending_max = match self.counts.range(..Wish::Reserve(0)).next_back() {
+            Some((&Wish::Pending(most), _)) => most,
+            _ => self.followed_pending.unwrap_or(group.pending_max),
+        };
+        group.reserve = match self.counts.range(..Wish::Balance).next_back() {
+            Some((&Wish::Reserve(slots), _)) => slots,
+            _ => self.followed_reserve.unwrap_or(group.reserve),
+        };
     }
 }

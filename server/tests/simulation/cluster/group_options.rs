@@ -180,6 +180,16 @@ fn a_group_in_memory_has_the_highest_pending_and_reserve_of_its_present_members(
 }
 
 #[test]
+fn a_member_in_memory_takes_its_pending_and_reserve_along_when_it_leaves() {
+    let mut site = one_shard();
+    let worker = site.add(";prefetch=4");
+    let visitor = site.add(";pending=1;reserve=3");
+    site.close(visitor);
+    site.run(SECOND);
+    assert_eq!((site.offer(9), site.messages(worker).len()), (9, 4));
+}
+
+#[test]
 fn another_balance_in_memory_is_refused_while_a_member_states_the_old_one() {
     let mut site = one_shard();
     let old = site.add(";balance=least");
