@@ -72,6 +72,15 @@ impl Reader<'_> {
         }
     }
 
+    /// Call this for a server with local streams. Its peers know its store by its name, and would go on
+    /// waiting for the store of its previous run.
+    pub(super) fn check_mqtt_store_name(&mut self, mqtt: &Mqtt, links: &Links, name: &str) {
+        if links.cluster.and(mqtt.address).is_some() && mqtt.limits.domain.is_empty() && name.is_empty() {
+            let fix = "set name (server_name in nats.conf)";
+            self.fail("mqtt", format!("a cluster's node with streams needs a lasting server name: {fix}"));
+        }
+    }
+
     /// Call this for a server without streams.
     pub(super) fn check_mqtt_await_store(&mut self, limits: &MqttLimits, links: &Links) {
         if limits.awaits_store == Some(true) && !links.is_enabled {

@@ -32,6 +32,8 @@ impl Config {
         config.shm = read.shm(&config);
         if config.streams.is_none() {
             read.check_mqtt_await_store(&config.mqtt.limits, &config.links);
+        } else if config.streams.as_ref().is_some_and(|streams| streams.cluster.is_none()) {
+            read.check_mqtt_store_name(&config.mqtt, &config.links, &config.server_name);
         }
         read.finish(config)
     }

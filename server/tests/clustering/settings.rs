@@ -107,6 +107,11 @@ fn mistakes_in_own_settings_are_named() {
         ("cluster = '127.0.0.1:6222'\ntls_cluster = 'required'", "needs a certificate"),
         ("gateway = '0.0.0.0:7222'\ncluster_name = 'a'", "who can reach it: set gateway_user"),
         ("[[gateway_remotes]]\nname = 'b'\nurls = 'b'", "is needed to connect to other clusters"),
+        (
+            "cluster = '127.0.0.1:6222'\ncluster_streams = 'local'\nstreams_directory = 'store'\n\
+             mqtt = '127.0.0.1:1883'",
+            "needs a lasting server name: set name",
+        ),
         ("leaf_compression = 'zip'", "is not one of off, accept"),
         ("leaf_remote_account = 'A'", "needs the URL of its hub"),
         ("[[leaf_remotes]]\nulrs = 'a'", "leaf_remotes.ulrs: is not a setting"),
