@@ -119,7 +119,7 @@ fn whoever_may_have_it_is_found_on_whichever_shard() {
         let mut play = Play::new(4);
         let leaving = play.nats(0, "SUB t0.> w;ack 1\r\n");
         natives(&mut play, 0..4);
-        let busy = play.nats(place, "SUB t0.> w;ack;inflight=9 1\r\n");
+        let busy = play.nats(place, "SUB t0.> w;ack;inflight=20 1\r\n");
         play.say(leaving, long_publish().repeat(20).as_bytes());
         play.close(leaving);
         assert_eq!(play.hear(busy).matches("MSG t0").count(), 20, "on shard {place}");

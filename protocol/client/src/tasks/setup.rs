@@ -148,6 +148,8 @@ impl Tasks {
 }
 
 pub(super) fn needs_streams() -> Error {
-    let description = "tasks need streams: start the server with --streams-directory".into();
+    let description =
+        "tasks need streams: start the server with --streams-directory, or restore its link to the hub"
+            .into();
     Error::Api { code: 503, error_code: NOT_ENABLED, description }
 }

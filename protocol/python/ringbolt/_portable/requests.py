@@ -102,7 +102,8 @@ def longest_wait(link: Link) -> float:
 
 
 def needs_streams() -> ApiError:
-    return api_error("tasks need streams: start the server with --streams-directory", 503, NOT_ENABLED)
+    text = "tasks need streams: start the server with --streams-directory, or restore its link to the hub"
+    return api_error(text, 503, NOT_ENABLED)
 
 
 def api_error(description: str, code: int, error_code: int = 0) -> ApiError:

@@ -19,7 +19,9 @@ export interface TaskStorage {
 }
 
 export function needsStreams(): RingboltError {
-  return new RingboltError("unsupported", "tasks need streams: start the server with --streams-directory");
+  const text =
+    "tasks need streams: start the server with --streams-directory, or restore its link to the hub";
+  return new RingboltError("unsupported", text);
 }
 
 export function tooFewNodes(error: RingboltError): RingboltError {

@@ -56,6 +56,11 @@ impl<'b> MqttStores<'b> {
         self.may_store(account) || self.peers(account).next().is_some()
     }
 
+    /// Whether clients may send retained messages. A link that has stayed silent may never lead to a store.
+    pub fn accepts_retained(&self, account: AccountId) -> bool {
+        self.may_store(account) || !self.finds_none(account)
+    }
+
     /// Whether any store may have sessions or retained messages of the account.
     pub fn takes_messages(&self, account: AccountId) -> bool {
         self.may_exist(account) || self.peers(account).next().is_some()

@@ -146,7 +146,7 @@ impl MqttClient {
         NO_SESSIONS.when(login.expiry_seconds > 0 && !may_store)?;
         if let Some(will) = &self.will {
             TASK_AS_WILL.when(will.is_task_request())?;
-            NO_RETAIN.when(will.retain && !bus.mqtt_stores().may_retain(account))?;
+            NO_RETAIN.when(will.retain && !bus.mqtt_stores().accepts_retained(account))?;
             NO_QOS2.when(will.qos == Qos::ExactlyOnce && !limits.publishes_qos2)?;
             Violation::new(Reason::TOO_LARGE, "the will exceeds payload_bytes_max")
                 .when(will.payload.len() > self.payload_bytes_max(bus))?;
@@ -217,7 +217,7 @@ impl MqttClient {
         if !limits.publishes_qos2 {
             put(property::MAXIMUM_QOS, Value::Flag(1));
         }
-        if !bus.mqtt_stores().may_retain(self.sender.account) {
+        if !bus.mqtt_stores().accepts_retained(self.sender.account) {
             put(property::RETAIN_AVAILABLE, Value::Flag(0));
         }
         let Some(connack) = self.encode_connack(&login, &properties, bus) else {

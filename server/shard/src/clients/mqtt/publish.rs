@@ -142,7 +142,7 @@ impl MqttClient {
             self.deny("Retained subject", subject.as_bytes(), publish, bus, turn);
             return Ok(());
         }
-        NO_RETAIN.when(retain && !bus.mqtt_stores().may_retain(account))?;
+        NO_RETAIN.when(retain && !bus.mqtt_stores().accepts_retained(account))?;
         NO_QOS2.when(qos == Qos::ExactlyOnce && !bus.limits().mqtt.publishes_qos2)?;
         let mut reply = None;
         if let Some(topic) = properties.text(RESPONSE_TOPIC) {
