@@ -224,7 +224,7 @@ impl AckGroups {
         let group = &mut self.groups[key];
         group.reviews.slot_opened();
         self.change_members(key, connection, |group| {
-            group.join((subscription, connection, native), pattern, options)
+            group.join((subscription, connection, native), pattern, options);
         });
         self.wake(key);
         key

@@ -63,7 +63,7 @@ impl FanOut<'_> {
             [] => return taken,
             // A server that answers task requests passes none on.
             _ if match_set.is_for_tasks => {
-                return match_set.streams().is_empty() && self.to_task_home(match_set, local, message, turn);
+                return match_set.streams().is_empty() && self.send_to_home(match_set, local, message, turn);
             }
             [only @ PeerInterest { group: None, link, .. }] => {
                 turn.charge(link.outgoing.steps());

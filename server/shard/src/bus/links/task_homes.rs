@@ -119,7 +119,7 @@ impl Sinks {
 impl FanOut<'_> {
     /// Sends a task request that this server does not answer to one cluster, or refuses it.
     #[inline(never)]
-    pub(super) fn to_task_home(
+    pub(super) fn send_to_home(
         &mut self,
         match_set: &MatchSet,
         local: &impl Deliverable,
