@@ -14,7 +14,7 @@ use std::time::Duration;
 const DETAIL_BYTES_MAX: usize = 8192;
 const PAUSE_MAX: Duration = Duration::from_secs(86_400);
 const OMISSION: &str = "\n[...]\n";
-const DOUBT: &str = "Several tasks have failed with this error, so a retry of this task repeats none of them. \
+const DOUBT: &str = "Several tasks have failed with this error, so a retry of this task repeats none. \
                      Retry the child by its id, or name it with Failure::caused_by.";
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 

@@ -174,7 +174,7 @@ fn a_server_that_finds_only_servers_without_streams_acknowledges_nothing() {
         world.run(10 * SECOND);
         [3, 4, LEAF].into_iter().for_each(|host| expect_no_store(world, host));
         let mut device = Device::connect_to(world, 3, v5(""));
-        device.send(world, Message::new("t", "refused", 0).retained());
+        device.publish(Message::new("t", "refused", 0).retained());
         assert_eq!(device.ending(world), Some(0x9a));
         let device = Device::connect_to(world, 3, v5("").with_will(Message::new("t", "will", 1)));
         world.close(device.socket);
