@@ -371,9 +371,9 @@ fn removing_its_queue_gives_up_only_a_discovered_region_until_it_returns() {
         world.kill(NORTH);
         world.run(SECOND);
         if restarts {
-            restart_east(world)
+            restart_east(world);
         } else {
-            pass_a_day(world)
+            pass_a_day(world);
         }
         publish(world);
         let names = queues(world);
