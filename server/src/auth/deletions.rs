@@ -7,7 +7,7 @@
 use super::AuthService;
 use super::jwt::account_validation::AccountJwt;
 use super::jwt::claims::Deletion;
-use super::jwt::token::{Token, is_key};
+use super::jwt::token::{SECOND, Token, is_key};
 use super::sync_state::{Deletions, Record, order_of};
 use super::trust::{Directory, Resolver};
 use sha2::{Digest, Sha256};
@@ -42,12 +42,18 @@ impl AuthService {
         self.check_allow_delete()?;
         let deletion = self.verify_deletion(jwt, now)?;
         let keys = deletion.nats.accounts;
+        for key in &keys {
+            self.check_not_undone(key, deletion.iat)?;
+            self.check_not_outdated(key, deletion.iat)?;
+        }
         if self.sync.is_some() {
             let proof = self.save_proof(jwt);
             for key in &keys {
                 let before = self.deletions.get(key).copied().unwrap_or_default();
                 let order = order_of(self.issue_time(key).unwrap_or(0).max(deletion.iat));
-                self.deletions.insert(key.clone(), Record { proof, ..before.next(true, order, now) });
+                let requested = before.requested.max(Some(deletion.iat));
+                self.deletions
+                    .insert(key.clone(), Record { proof, requested, ..before.next(true, order, now) });
             }
             self.save_deletions();
         }
@@ -59,6 +65,20 @@ impl AuthService {
         match self.registry.trust.resolver {
             Resolver::Directory(Directory { allow_delete: true, .. }) => Ok(()),
             _ => Err("delete must be enabled in server config"),
+        }
+    }
+
+    fn check_not_undone(&self, key: &str, issued: i64) -> Result<(), String> {
+        let is_undone = self.deletions.get(key).is_some_and(|record| record.undone >= Some(issued));
+        if is_undone { Err(restored(key)) } else { Ok(()) }
+    }
+
+    /// A newer JWT restores an account without a record, if its node had missed the deletion.
+    fn check_not_outdated(&self, key: &str, issued: i64) -> Result<(), String> {
+        let earlier = self.deletions.get(key).filter(|record| record.requested >= Some(issued));
+        match earlier.zip(self.issue_time(key)) {
+            Some((record, stored)) if !record.deletes(stored) => Err(restored(key)),
+            _ => Ok(()),
         }
     }
 
@@ -110,7 +130,14 @@ impl AuthService {
     pub(super) fn merge_deletions(&mut self, theirs: Deletions, now: u64) -> BTreeSet<u64> {
         let offered: BTreeSet<u64> = theirs.values().filter_map(|record| record.proof).collect();
         let mut has_changed = false;
+        // A peer's time in the future would block all deletions until then.
+        let present = Some((now / SECOND) as i64);
         for (key, record) in theirs.into_iter().filter(|(key, _)| is_key(key, "A")) {
+            let record = Record {
+                requested: record.requested.min(present),
+                undone: record.undone.min(present),
+                ..record
+            };
             let record = self.deletions.get(&key).map_or(record, |own| own.merged(record));
             if self.deletions.insert(key.clone(), record) == Some(record) {
                 continue;
@@ -169,7 +196,9 @@ impl AuthService {
             self.check_allow_delete().and_then(|()| self.verify_deletion(&jwt.unwrap_or_default(), now));
         for key in keys {
             let removed = match &deletion {
-                Ok(deletion) if deletion.nats.accounts.contains(&key) => self.remove(&key, now),
+                Ok(deletion) if deletion.nats.accounts.contains(&key) => {
+                    self.check_not_undone(&key, deletion.iat).and_then(|()| self.remove(&key, now))
+                }
                 Ok(_) => Err("the request does not name it".to_owned()),
                 Err(cause) => Err((*cause).to_owned()),
             };
@@ -225,6 +254,10 @@ impl AuthService {
             self.warn_of_resolver(&cause);
         }
     }
+}
+
+fn restored(key: &str) -> String {
+    format!("account {key} was restored after this request: issue a new one")
 }
 
 fn proof_id(jwt: &str) -> u64 {

@@ -24,6 +24,13 @@ pub struct Record {
     /// The id of the operator's request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proof: Option<u64>,
+    /// The issue time of the latest request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requested: Option<i64>,
+    /// The same for the requests that a push has undone. Any user of the system account may have seen them,
+    /// so none of them deletes the account again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undone: Option<i64>,
 }
 
 /// The [`Record::order`] of an issue time. It leaves room for later changes.
@@ -40,7 +47,15 @@ impl Record {
             is_deleted,
             order: order.max(self.order.saturating_add(u64::from(is_deleted != self.is_deleted))),
             proof: None,
+            ..self
         }
+        .with_requests_of(self)
+    }
+
+    fn with_requests_of(self, other: Record) -> Record {
+        let requested = self.requested.max(other.requested);
+        let undone = if self.is_deleted { self.undone.max(other.undone) } else { requested };
+        Record { requested, undone, ..self }
     }
 
     /// The later of two records. If one has no order, the clocks decide, and the winner inherits the order.
@@ -48,6 +63,7 @@ impl Record {
         let has_orders = self.order > 0 && other.order > 0;
         let rank = |own: Record| (has_orders.then_some(own.order), own.at, own.order, own.proof);
         let (earlier, later) = if rank(self) < rank(other) { (self, other) } else { (other, self) };
+        let later = later.with_requests_of(earlier);
         if earlier.order < later.order {
             return later;
         }

@@ -21,12 +21,16 @@ impl Realm {
         (key, jwt)
     }
 
-    fn delete(&self, node: &Node, keys: &[&KeyPair]) {
+    /// Sends the operator's request with this issue time, and returns the answer.
+    fn request_deletion(&self, node: &Node, keys: &[&KeyPair], iat: i64) -> Value {
         let keys: Vec<String> = keys.iter().map(|key| key.public_key()).collect();
         let signer = &self.operator.signer;
-        let request = jwt("generic", &signer.public_key(), signer, &json!({ "accounts": keys, "iat": 1500 }));
-        let reply = Nats::administrator(node, &self.operator).request("$SYS.REQ.CLAIMS.DELETE", &request);
-        assert_eq!(reply.json()["data"]["code"], 200);
+        let request = jwt("generic", &signer.public_key(), signer, &json!({ "accounts": keys, "iat": iat }));
+        Nats::administrator(node, &self.operator).request("$SYS.REQ.CLAIMS.DELETE", &request).json()
+    }
+
+    fn delete(&self, node: &Node, keys: &[&KeyPair]) {
+        assert_eq!(self.request_deletion(node, keys, 1500)["data"]["code"], 200);
     }
 
     fn push(&self, node: &Node, jwt: &str) {
@@ -146,10 +150,53 @@ fn last_push_or_deletion_holds_against_a_node_whose_clock_is_ahead() {
 
     drop(ahead);
     realm.edit_record("ahead", &key, move_clock_ahead);
-    realm.delete(&node, &[&key]);
+    assert_eq!(realm.request_deletion(&node, &[&key], 1501)["data"]["code"], 200);
     let _ahead = realm.start("ahead", &[&node], OFTEN);
     realm.await_removal("ahead", &key);
     assert_eq!(realm.get("a", &key), None);
+}
+
+#[test]
+fn request_that_a_push_has_undone_deletes_nothing_when_it_is_sent_again() {
+    let realm = Realm::new();
+    let (key, jwt) = realm.shared_account(&["a"]);
+    let node = realm.start("a", &[], OFTEN);
+    for issued in [1500, 1600] {
+        assert_eq!(realm.request_deletion(&node, &[&key], issued)["data"]["code"], 200);
+        realm.push(&node, &jwt);
+    }
+    let new = realm.start("new", &[&node], OFTEN);
+    realm.await_jwt("new", &key, &jwt);
+    realm.await_sync(["a", "new"]);
+    drop((node, new));
+    for store in ["a", "new"] {
+        let node = realm.start(store, &[], OFTEN);
+        for issued in [1500, 1600] {
+            let answer = realm.request_deletion(&node, &[&key], issued);
+            assert!(answer["error"].to_string().contains("was restored after this request"), "{answer}");
+        }
+        assert!(admits(&node, &key));
+    }
+}
+
+#[test]
+fn request_that_a_push_has_undone_proves_nothing_for_a_peer() {
+    let realm = Realm::new();
+    let [(restored, jwt), (deleted, _)] = [(); 2].map(|()| realm.shared_account(&["a", "forger"]));
+    realm.delete(&realm.start("forger", &[], OFTEN), &[&restored, &deleted]);
+    realm.edit_record("forger", &restored, |record| record["order"] = json!(100 * YEAR_NANOS));
+    // This blocks no request that is issued after the sync.
+    realm.edit_record("forger", &deleted, |record| record["undone"] = json!(i64::MAX));
+    let node = realm.start("a", &[], OFTEN);
+    realm.delete(&node, &[&restored, &deleted]);
+    realm.push(&node, &jwt);
+    let forger = realm.start("forger", &[&node], OFTEN);
+    node.await_log("was restored after this request");
+    realm.await_sync(["a", "forger"]);
+    drop(forger);
+    assert!(admits(&node, &restored));
+    let tomorrow = std::time::UNIX_EPOCH.elapsed().expect("a time").as_secs() as i64 + 86_400;
+    assert_eq!(realm.request_deletion(&node, &[&deleted], tomorrow)["data"]["code"], 200);
 }
 
 #[test]
@@ -163,6 +210,7 @@ fn jwt_that_was_issued_after_a_deletion_stays() {
     let node = realm.start("a", &[&away], OFTEN);
     realm.await_removal("away", &deleted);
     realm.await_jwt("a", &renewed, &jwt);
+    assert!(realm.request_deletion(&node, &[&renewed], 1500)["data"].is_null());
     assert!(admits(&node, &renewed) && admits(&away, &renewed));
 }
 
