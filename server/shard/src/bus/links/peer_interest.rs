@@ -13,6 +13,7 @@ use crate::cluster::link::{
     REPLY_GROUP, RESERVED_GROUPS, SLOW_GROUP, STREAMS_GROUP, is_streams_group, permitted_group,
 };
 use crate::cluster::notes::Note;
+use crate::cluster::remote_streams::TASK_LEAF_PATTERN;
 use crate::control::ControlEvent;
 use crate::event::turn::Turn;
 use crate::queue_groups::options::durable_name;
@@ -48,6 +49,10 @@ impl Bus {
         }
         if queue == REGISTRY_GROUP && link.role != Role::Spoke {
             // Only a hub's registry replaces this server's.
+            return Ok(());
+        }
+        if link.is_leaf() && pattern.as_str() == TASK_LEAF_PATTERN {
+            // A leaf node could forge these names, and a hub of version 0.6.0 passes them on to it.
             return Ok(());
         }
         if is_reserved(link, pattern, queue) {

@@ -50,8 +50,8 @@ impl Links {
         let mut names: BTreeSet<&str> =
             announced.chain(silent.map(|link| &*link.origin)).take(NAMES_MAX).collect();
         let has_unnamed = names.iter().any(|name| is_generated_name(name, server_id));
-        // A hub of version 0.6.0 passes the names on to its leaf nodes.
-        let counts = |share: &Share| !matches!(&share.holder, Holder::Peer(link, _) if link.is_leaf());
+        // A node of version 0.6.0 passes on what its leaf nodes announce.
+        let counts = |share: &Share| !matches!(&share.holder, Holder::Peer(_, Some(_)));
         let told = self.topics_of(account, TASK_LEAF_PATTERN).filter(|(_, it)| it.shares.iter().any(counts));
         let groups = told.filter_map(|(topic, _)| topic.group.as_deref());
         let remembered = groups.filter_map(|group| group.strip_prefix(TASK_LEAF_GROUP));

@@ -1,8 +1,9 @@
 //! The deletion of a tenant on a hub names the leaf nodes that keep their own tasks.
 
 use super::support::{FIRST, NODES, ask, json_of, start_cluster, start_with_streams, submit, worlds};
+use crate::simulation::cluster::peers::fake_peer;
 use crate::simulation::cluster::world::{SECOND, World, hub, leaf, member, with_gateways};
-use ringbolt_server::sim::cluster::Host;
+use ringbolt_server::sim::cluster::{Host, LEAF_PORT};
 use ringbolt_streams::AccountLimits;
 use serde_json::{Value, json};
 
@@ -77,5 +78,22 @@ fn the_leaf_nodes_of_a_region_without_streams_are_named() {
         assert_named(&mut world, &[0, 1], &json!(["n2"]));
         world.kill(2);
         assert_named(&mut world, &[0, 1], &json!(["n2"]));
+    }
+}
+
+#[test]
+fn a_leaf_node_cannot_announce_the_names_of_others() {
+    for mut world in worlds(1, AccountLimits::NONE) {
+        world.start(0, &with_gateways(hub(0), (0, "west"), &[("east", 1)]));
+        let east = with_gateways(member(1, "east", &[1]), (1, "east"), &[("west", 0)]);
+        start_with_streams(&mut world, 1, &east);
+        world.run(20 * SECOND);
+        let login = r#"CONNECT {"name":"f","headers":true,"ringbolt":"9.0.0"}"#;
+        let names = "LS+ $RB.leaf-tasks $RB.streams.leaf.forged 1\r\n";
+        let peer = fake_peer(&mut world, LEAF_PORT, &format!("{login}\r\n{names}"));
+        world.run(SECOND);
+        let answer = json_of(&ask(&mut world, (1, ""), "delete", "Task-Tenant: t"));
+        assert_eq!(answer, json!({ "deleted": 0 }));
+        assert!(!world.is_closed(peer));
     }
 }
