@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { Reject, textCodec } from "ringbolt";
-import { leaderOf, start, startCluster } from "./support/servers.js";
+import { leaderOf, nextStatus, start, startCluster } from "./support/servers.js";
 import { aborted, collect, eventually, Gate, sleep, test } from "./support/waiting.js";
 
 for (const kind of [{ group: "memory" }, { group: "disk", durable: true }] as const) {
@@ -171,4 +171,23 @@ test("no confirmed job is lost when the leader is killed", async (t) => {
     ]);
   }
   await eventually(() => done.size === 40);
+});
+
+test("a worker that has rejoined without a leader reports a later refusal, and another goes on", async (t) => {
+  const [node, ...others] = await startCluster(t);
+  const { nc, bus, errors } = await node.connect({ ignoreClusterUpdates: true });
+  const options = { group: "g", durable: true, replicas: 3 } as const;
+  await bus.queue("jobs", { ...options, wait: 600_000 }).work(() => undefined);
+  const queue = bus.queue<number, number>("jobs", options);
+  await queue.work((job) => job.data);
+  nc.subscribe("jobs", { queue: "g;ack;durable;wait=30s;declare;update" }).unsubscribe();
+  await nc.flush();
+  await Promise.all(others.map((other) => other.kill()));
+  await sleep(3000);
+  await Promise.all([nextStatus(nc, "reconnect"), nc.reconnect()]);
+  await sleep(3000);
+  assert.equal(errors.length, 0);
+  await Promise.all(others.map((other) => other.start()));
+  await eventually(() => errors.some(({ message }) => message.includes("has wait=30s, not wait=10m0s")));
+  assert.equal(await queue.request(7, { timeout: 60_000 }), 7);
 });

@@ -32,8 +32,11 @@ import {
 } from "./time.js";
 import { TransientMap } from "./transient.js";
 
-/** A change of state, or an error that the server sent. */
-export type ConnectionEvent = "connected" | "disconnected" | "closed" | Error;
+/**
+ * A change of state, or an error that the server sent. `refused` means that a durable group has ended a
+ * subscription that it had accepted while it had no leader. The server does not say which one.
+ */
+export type ConnectionEvent = "connected" | "disconnected" | "closed" | "refused" | Error;
 
 export interface Outgoing {
   subject: string;
@@ -69,6 +72,7 @@ interface Internals {
 }
 
 const SUBSCRIPTION_ERROR = /^(invalid (durable group|queue group)|maximum subscriptions)/i;
+const DURABLE_GROUP_ERROR = /^invalid durable group(?:: group "([^"]+)")?/i;
 const PLAIN_GREETING =
   "nats.js before 3.5 takes addresses from the greeting before TLS, and may send its login to them. " +
   "Connect with ignoreClusterUpdates: true and all nodes in servers, or with tls: { handshakeFirst: true }.";
@@ -89,6 +93,7 @@ export class Connection {
   });
   readonly #probe: Probe;
   readonly #subscribing = new Mutex();
+  #unconfirmed: Subscriber | undefined;
   #inbox: string | undefined;
   #requestCount = 0;
   #payloadBytesMax: number;
@@ -265,6 +270,7 @@ export class Connection {
         refusal = event;
       }
     });
+    this.#unconfirmed = subscriber;
     try {
       // nats.js reports an error only after the flush that follows it has returned.
       await this.#roundTrip(limit, () => this.nc.flush().then(() => this.nc.flush()));
@@ -274,6 +280,7 @@ export class Connection {
       subscription.unsubscribe();
       throw error;
     } finally {
+      this.#unconfirmed = undefined;
       stopListening();
     }
   }
@@ -328,7 +335,9 @@ export class Connection {
     let isLeaving = false;
     for await (const status of this.nc.status()) {
       if (status.type === "error") {
+        const isLate = isLateRefusal(status.error, this.#unconfirmed);
         this.#emit(status.error);
+        if (isLate) this.#emit("refused");
       } else if (status.type === "ldm") {
         this.dismissedEpoch = this.epoch;
       } else if (["forceReconnect", "staleConnection"].includes(status.type)) {
@@ -376,6 +385,14 @@ export class Connection {
     if (this.closure) this.#timeouts.stop();
     for (const listener of [...this.#listeners]) listener(event);
   }
+}
+
+/** Whether a durable group refuses another subscription than the one that waits for its confirmation. */
+function isLateRefusal({ message }: Error, unconfirmed: Subscriber | undefined): boolean {
+  const match = DURABLE_GROUP_ERROR.exec(message);
+  if (!match) return false;
+  const [, group] = match;
+  return !unconfirmed || (group !== undefined && group !== unconfirmed.queue?.split(";")[0]);
 }
 
 /** The error for an unsafe connection, or for a ringbolt server that is too old. */

@@ -161,7 +161,17 @@ export class Member implements Worker {
       this.#subscription.unsubscribe();
       this.#subscription = undefined;
       this.#rejoin().catch(ignore);
+    } else if (event === "refused" && this.#role.isDurable && this.#subscription?.isDraining() === false) {
+      this.#replace(this.#subscription).catch(ignore);
     }
+  }
+
+  /** Joins again, which shows whether the refusal was meant for this worker. The queue keeps its jobs. */
+  async #replace(subscription: Subscription): Promise<void> {
+    await this.#role.connection.drain(subscription);
+    if (this.#subscription !== subscription) return;
+    this.#subscription = undefined;
+    await this.#rejoin();
   }
 
   /** Fails only when the worker stops. */
