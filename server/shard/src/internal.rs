@@ -15,9 +15,8 @@ pub mod delivery {
 }
 
 pub mod mesh {
-    pub use crate::message::mesh_batch::{
-        Forward, MeshPublish, OfferAnswer, Read, Recipient, Record, Routing,
-    };
+    pub use crate::cluster::notes::OfferAnswer;
+    pub use crate::message::mesh_batch::{Forward, MeshPublish, Read, Recipient, Record, Routing};
     pub use crate::message::mesh_run::{MeshRun, RunFormat};
 }
 

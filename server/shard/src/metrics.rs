@@ -243,7 +243,7 @@ counters! {
             DeadLettersRejected by "rejected": "A member sent `+TERM`.",
             DeadLettersUnroutable by "unroutable":
                 "The message had no subscriber and its `Ringbolt-Unroutable` header asked for a dead \
-                 letter.",
+                 letter, or its replay found no way to a member.",
             DeadLettersPoison by "poison": "Too many different members failed to process the message.";
         Gauge "dead_letters_kept", "Dead letters held in memory." => DeadLettersKept;
         Gauge "dead_letters_bytes", "Size of the dead letters held in memory." => DeadLettersBytes;

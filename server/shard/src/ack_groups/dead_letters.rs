@@ -5,7 +5,7 @@ use crate::base::timestamp;
 use crate::budget::step_check;
 use crate::message::HeaderOptions;
 use crate::message::dead_letter_reason::DeadLetterReason;
-use crate::message::retained::Task;
+use crate::message::retained::{Onward, Task};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 
@@ -21,7 +21,9 @@ pub struct DeadLetter {
 impl DeadLetter {
     /// Whether a group has confirmed the job, and its publisher has not asked for it to expire.
     fn is_confirmed(&self) -> bool {
-        !matches!(self.reason, DeadLetterReason::Unroutable | DeadLetterReason::Expired)
+        let was_in_a_group = self.reason != DeadLetterReason::Unroutable || self.task.onward != Onward::No;
+        was_in_a_group
+            && self.reason != DeadLetterReason::Expired
             && HeaderOptions::read(self.task.parts().0, 0).confirm.is_some()
     }
 }

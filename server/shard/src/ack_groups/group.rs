@@ -4,7 +4,7 @@ use super::bookmarks::{Bookmarks, Scan};
 use super::members::{Member, Members, TABLES_BYTES};
 use super::reviews::Reviews;
 use super::stranded::Search;
-use super::terms::{Terms, Wishes};
+use super::terms::{SharedOptions, Terms};
 use crate::auth::{GroupName, Permissions};
 use crate::base::ids::{AccountId, ConnectionId, HashSeed};
 use crate::base::lanes::{LANES, Lane, Scheduler};
@@ -74,7 +74,7 @@ pub struct Group {
     pub name: Box<str>,
     /// What applies to the whole group, and to members that leave an option out.
     pub options: AckOptions,
-    pub wishes: Wishes,
+    pub shared_options: SharedOptions,
     pub members: Members,
     /// Members have, or had, different patterns, or messages have entered that match none of them.
     pub mixed: bool,
@@ -105,7 +105,7 @@ const GROUP_BYTES: usize = SlotMap::<Group>::BYTES + 64;
 impl Group {
     /// Approximate memory use, excluding messages.
     pub fn own_bytes(&self) -> usize {
-        self.bare_bytes + self.members.bytes().max(TABLES_BYTES) + self.wishes.bytes()
+        self.bare_bytes + self.members.bytes().max(TABLES_BYTES) + self.shared_options.bytes()
     }
 
     /// The memory that messages keep alive after all members have left.
@@ -134,7 +134,7 @@ impl Group {
             account,
             name: name.into(),
             options,
-            wishes: Wishes::default(),
+            shared_options: SharedOptions::default(),
             members: Members::new(hash_seed),
             mixed: false,
             pattern: pattern.into(),
@@ -200,7 +200,7 @@ impl Group {
         if own.states_balance() {
             self.options.balance = own.balance;
         }
-        self.wishes.add(&terms, &mut self.options);
+        self.shared_options.add(&terms, &mut self.options);
         self.members.join(member, pattern, terms, &self.options.balance);
     }
 
@@ -210,7 +210,7 @@ impl Group {
         if let Some(search) = &mut self.deep_search {
             search.members.remove(&member.subscription);
         }
-        self.wishes.remove(&member.terms, &mut self.options);
+        self.shared_options.remove(&member.terms, &mut self.options);
         self.members.leave(key, &self.options.balance);
     }
 

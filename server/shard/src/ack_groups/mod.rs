@@ -199,7 +199,7 @@ impl AckGroups {
         let Some(&key) = self.names.get(&(account, name.into())) else { return Ok(()) };
         let group = &self.groups[key];
         let (found, wanted) = (&group.options.balance, &own.balance);
-        if !group.wishes.has_balance() || !own.states_balance() || found == wanted {
+        if !group.shared_options.has_balance() || !own.states_balance() || found == wanted {
             return Ok(());
         }
         Err(format!(
@@ -283,10 +283,14 @@ impl AckGroups {
 
     /// Adds a message and returns its id, unless there is no room for it.
     pub fn add(&mut self, task: Task, bytes_max: usize) -> Option<TaskId> {
+        let has_room = self.has_room_for(&task, bytes_max) && self.unpublished.leave_room(bytes_max);
+        has_room.then(|| self.insert(task, bytes_max))
+    }
+
+    /// Adds a message for which the caller has found room.
+    #[inline(always)]
+    pub fn insert(&mut self, task: Task, bytes_max: usize) -> TaskId {
         debug_assert_eq!(task.state, State::Waiting, "the message is waiting");
-        if !self.has_room_for(&task, bytes_max) || !self.unpublished.leave_room(bytes_max) {
-            return None;
-        }
         let (key, bytes) = (task.group, task.weight());
         let id = self.next;
         self.next += 1;
@@ -302,7 +306,7 @@ impl AckGroups {
         self.wake(key);
         let other = self.tasks.insert(id, Box::new(task));
         debug_assert!(other.is_none(), "duplicate id");
-        Some(id)
+        id
     }
 
     /// Records a delivery and starts its ack timer.
@@ -398,7 +402,10 @@ impl AckGroups {
     }
 
     pub fn give_up(&mut self, id: TaskId, reason: DeadLetterReason, turn: &mut Turn<'_>) {
-        if let Some(task) = self.finish(id) {
+        if let Some(mut task) = self.finish(id) {
+            if reason == DeadLetterReason::Unroutable {
+                task.group = Key::NOTHING;
+            }
             self.unpublished.expect(&task);
             turn.follow_ups.push(FollowUp::DeadLetter(reason, task));
         }

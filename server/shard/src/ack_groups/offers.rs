@@ -2,9 +2,9 @@
 
 use crate::base::ids::ShardId;
 use crate::cluster::link::LinkId;
+use crate::cluster::notes::OfferAnswer;
 use crate::collections::slot_map::Key;
 use crate::limits::SHARDS_MAX;
-use crate::message::mesh_batch::OfferAnswer;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Limit on unanswered offers per target.

@@ -1,11 +1,15 @@
 //! Gives effect to the options of members that differ from each other, as they do during a deploy.
+//!
+//! Most options concern a message that one member holds, so each member has its own [`Terms`]. `pending`,
+//! `reserve` and `balance` concern the backlog, which all members share. The group counts who has stated
+//! which value, so that a member takes its values along when it leaves.
 
 use crate::queue_groups::options::AckOptions;
 use std::collections::BTreeMap;
 
-/// Approximate memory of a map of wishes: its first node, and each entry.
+/// Approximate memory of the map of counts: its first node, and each entry.
 const NODE_BYTES: usize = 152;
-const WISH_BYTES: usize = 32;
+const ENTRY_BYTES: usize = 32;
 
 /// The options that apply to one member and to the messages that it holds.
 #[derive(Clone, Copy, Debug)]
@@ -46,53 +50,56 @@ impl Terms {
         }
     }
 
-    fn wishes(&self) -> impl Iterator<Item = Wish> {
-        let balance = self.states_balance.then_some(Wish::Balance);
-        [self.pending_max.map(Wish::Pending), self.reserve.map(Wish::Reserve), balance].into_iter().flatten()
+    fn shared_options(&self) -> impl Iterator<Item = SharedOption> {
+        let balance = self.states_balance.then_some(SharedOption::Balance);
+        [self.pending_max.map(SharedOption::Pending), self.reserve.map(SharedOption::Reserve), balance]
+            .into_iter()
+            .flatten()
     }
 }
 
 /// A stated option that can apply only to the whole group.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Wish {
+enum SharedOption {
     Pending(u32),
     Reserve(u32),
     Balance,
 }
 
 #[derive(Debug, Default)]
-pub struct Wishes {
-    /// The number of subscribed members with each wish.
-    counts: BTreeMap<Wish, u32>,
+pub struct SharedOptions {
+    /// The number of subscribed members that state each value.
+    counts: BTreeMap<SharedOption, u32>,
     /// The group's values when the latest member joined that left them out.
     followed_pending: Option<u32>,
     followed_reserve: Option<u32>,
 }
 
-impl Wishes {
+impl SharedOptions {
     pub fn bytes(&self) -> usize {
-        if self.counts.is_empty() { 0 } else { NODE_BYTES + self.counts.len() * WISH_BYTES }
+        if self.counts.is_empty() { 0 } else { NODE_BYTES + self.counts.len() * ENTRY_BYTES }
     }
 
     pub fn has_balance(&self) -> bool {
-        self.counts.contains_key(&Wish::Balance)
+        self.counts.contains_key(&SharedOption::Balance)
     }
 
     pub fn add(&mut self, terms: &Terms, group: &mut AckOptions) {
         if terms.pending_max.is_none() {
-            self.followed_pending = Some(group.pending_max);
+            // A low limit would drop jobs long after the member that stated it has left.
+            self.followed_pending = Some(group.pending_max.max(AckOptions::default().pending_max));
         }
         if terms.reserve.is_none() {
             self.followed_reserve = Some(group.reserve);
         }
-        terms.wishes().for_each(|wish| *self.counts.entry(wish).or_default() += 1);
+        terms.shared_options().for_each(|option| *self.counts.entry(option).or_default() += 1);
         self.apply(group);
     }
 
     pub fn remove(&mut self, terms: &Terms, group: &mut AckOptions) {
-        for wish in terms.wishes() {
-            let count = self.counts.remove(&wish).expect("the wish was counted");
-            self.counts.extend((count > 1).then(|| (wish, count - 1)));
+        for option in terms.shared_options() {
+            let count = self.counts.remove(&option).expect("the option was counted");
+            self.counts.extend((count > 1).then(|| (option, count - 1)));
         }
         // An empty map keeps a node.
         if self.counts.is_empty() {
@@ -103,12 +110,12 @@ impl Wishes {
 
     /// The highest stated values apply, or else those that the remaining members have followed.
     fn apply(&self, group: &mut AckOptions) {
-        group.pending_max = match self.counts.range(..Wish::Reserve(0)).next_back() {
-            Some((&Wish::Pending(most), _)) => most,
+        group.pending_max = match self.counts.range(..SharedOption::Reserve(0)).next_back() {
+            Some((&SharedOption::Pending(most), _)) => most,
             _ => self.followed_pending.unwrap_or(group.pending_max),
         };
-        group.reserve = match self.counts.range(..Wish::Balance).next_back() {
-            Some((&Wish::Reserve(slots), _)) => slots,
+        group.reserve = match self.counts.range(..SharedOption::Balance).next_back() {
+            Some((&SharedOption::Reserve(slots), _)) => slots,
             _ => self.followed_reserve.unwrap_or(group.reserve),
         };
     }

@@ -31,7 +31,7 @@ use std::collections::BTreeSet;
 const EXPIRING_AT_ONCE: usize = 16;
 
 /// Limit on deliveries and group visits per pass.
-const SERVED_AT_ONCE: usize = 128;
+pub(super) const SERVED_AT_ONCE: usize = 128;
 
 /// The reply subject and group name for a publish confirmation, if this group sends one.
 type Confirm = Option<(Box<[u8]>, String)>;
@@ -263,7 +263,7 @@ impl Sinks {
     }
 
     /// Makes up to `left` deliveries for a group. The rest follow in a later turn.
-    fn serve(&mut self, group: Key, left: &mut usize, turn: &mut Turn<'_>) {
+    pub(super) fn serve(&mut self, group: Key, left: &mut usize, turn: &mut Turn<'_>) {
         loop {
             if *left == 0 {
                 return self.ack_groups.ready_later.push(group);

@@ -6,9 +6,10 @@ use crate::ack_groups::hand_over::{STEPS_AT_ONCE, Taker};
 use crate::ack_groups::offers::Target;
 use crate::base::ids::ShardId;
 use crate::budget::steps::RETAIN_STEPS;
+use crate::cluster::notes::OfferAnswer;
 use crate::collections::slot_map::Key;
 use crate::event::turn::Turn;
-use crate::message::mesh_batch::{Forward, MeshPublish, OfferAnswer, Reader, Recipient, Record, Routing};
+use crate::message::mesh_batch::{Forward, MeshPublish, Reader, Recipient, Record, Routing};
 use crate::message::retained::{Envelope, Task, TaskId};
 use crate::message::{HeaderOptions, Message, Publication};
 use crate::metrics::Counter;
@@ -112,9 +113,8 @@ impl AckExchange<'_> {
         let message = Message { subject: &task.subject, publication: &publication };
         let sinks = &mut *self.sinks;
         let mut fan_out = FanOut { sinks, subject_hash, hops: 0, foreign: task.foreign };
-        let peers = match_set.peers.of(Some(&name));
         let Some(group) = match_set.group(&name) else {
-            return fan_out.offer_to_peer(peers, (id, task, None), &message, turn);
+            return fan_out.offer_to_peer((match_set, &name), (id, task, None), &message, turn);
         };
         let plain = fan_out.any_plain_member(group, &message, turn);
         if plain == PlainMember::Took {
@@ -125,7 +125,9 @@ impl AckExchange<'_> {
         let shard = match taker {
             Taker::Elsewhere(Target::Shard(shard)) => shard,
             Taker::Nobody if plain == PlainMember::Later => return Taker::Later,
-            Taker::Nobody => return fan_out.offer_to_peer(peers, (id, task, None), &message, turn),
+            Taker::Nobody => {
+                return fan_out.offer_to_peer((match_set, &name), (id, task, None), &message, turn);
+            }
             _ => return taker,
         };
         let way = Routing { subject_hash, plain: false, recipient: Some(Recipient::Group(&name)), hops: 0 };

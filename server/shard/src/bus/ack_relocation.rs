@@ -13,10 +13,9 @@ use crate::ack_groups::members::Member;
 use crate::ack_groups::offers::Target;
 use crate::base::ids::{ConnectionId, Nanos, ShardId, TICK_NANOS};
 use crate::budget::steps::RETAIN_STEPS;
+use crate::cluster::notes::OfferAnswer;
 use crate::event::turn::Turn;
-use crate::message::mesh_batch::{
-    Forward, Kind, MeshPublish, OfferAnswer, Reader, Recipient, Record, Routing,
-};
+use crate::message::mesh_batch::{Forward, Kind, MeshPublish, Reader, Recipient, Record, Routing};
 use crate::message::retained::{Cause, Envelope, State, Task, TaskId};
 use crate::message::{HeaderOptions, Message, Publication};
 use crate::metrics::Counter;
@@ -145,10 +144,14 @@ impl AckExchange<'_> {
         let taker = ack_groups.taker(members, (task, group.changes_elsewhere), is_preferred, turn);
         if taker == Taker::Nobody {
             let publication = &Publication { deliveries: task.attempts, ..publication };
-            let (peers, message) =
-                (match_set.peers.of(Some(&members.name)), Message { subject: &task.subject, publication });
+            let message = Message { subject: &task.subject, publication };
             let mut fan_out = FanOut { sinks: self.sinks, subject_hash, hops: 0, foreign: false };
-            return fan_out.offer_to_peer(peers, (id, task, Some(cause)), &message, turn);
+            return fan_out.offer_to_peer(
+                (match_set, &members.name),
+                (id, task, Some(cause)),
+                &message,
+                turn,
+            );
         }
         let Taker::Elsewhere(Target::Shard(shard)) = taker else { return taker };
         if self.sinks.offer_to_shard(shard, (id, task), cause, turn) { taker } else { Taker::Later }

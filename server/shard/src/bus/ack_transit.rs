@@ -4,16 +4,19 @@
 //! enters a group without members, whose search for stranded messages then offers it.
 //!
 //! A replayed dead letter also takes this way, to other shards too. It is deleted once the replay has
-//! returned, so only the replaying shard may refuse it. Each server on its way keeps it in turn.
+//! returned, so only the replaying shard may refuse it. Each server on its way keeps it in turn, and makes it
+//! a dead letter again if the next one has no way to a member.
 
 use super::Bus;
+use super::ack_dispatch::SERVED_AT_ONCE;
 use super::fan_out::FanOut;
 use super::imports::requester_after;
 use super::sinks::{Replay, Sinks};
 use super::tracing::recording::Rewritten;
 use crate::accounts::imports::Hop;
-use crate::budget::steps::{GROUP_STEPS, steps_of};
+use crate::budget::steps::{GROUP_STEPS, RETAIN_STEPS, steps_of};
 use crate::cluster::link::{LinkId, RESERVED_GROUPS};
+use crate::cluster::notes::OfferAnswer;
 use crate::event::turn::Turn;
 use crate::message::mesh_batch::TEXT_BYTES_MAX;
 use crate::message::retained::{Onward, Task};
@@ -131,12 +134,23 @@ impl Sinks {
         let groups = &self.ack_groups.groups;
         let passes = |task: &&Task| !groups[task.group].is_wanted_for(task.envelope(), &self.delivery, turn);
         let passing = Vec::from_iter(tasks.iter().filter(passes));
+        let (bytes_max, bytes) = (self.limits.work_bytes_max, tasks.iter().map(Task::weight).sum::<usize>());
+        let fits_beside_others =
+            |task: &Task| self.ack_groups.has_room_for(task, bytes_max.saturating_sub(bytes - task.weight()));
         let has_room = passing.iter().all(|task| self.has_room_in_transit(task))
-            && tasks.iter().all(|task| self.has_room_for(task));
+            && tasks.iter().all(|task| self.has_room_for(task) && fits_beside_others(task));
         let passing = BTreeSet::from_iter(passing.iter().map(|task| task.group));
-        let is_kept = has_room && tasks.into_iter().all(|task| self.take_over(task, turn).is_some());
+        if has_room {
+            turn.charge(tasks.len() * RETAIN_STEPS);
+            let groups = Vec::from_iter(tasks.iter().map(|task| task.group));
+            // The copies for one group may exceed its `pending` together, or they might never fit.
+            for task in tasks {
+                self.ack_groups.insert(task, bytes_max);
+            }
+            groups.into_iter().for_each(|group| self.serve(group, &mut { SERVED_AT_ONCE }, turn));
+        }
         passing.into_iter().for_each(|group| self.ack_groups.pass_on(group));
-        is_kept
+        has_room
     }
 }
 
@@ -176,7 +190,15 @@ impl FanOut<'_> {
 impl Bus {
     /// Keeps a replayed job that a peer offers, in the accounts in which a publish would reach its group.
     /// Only plain members may be left, because the mark of a weight can outlast the others.
-    pub(super) fn take_replay(&mut self, name: &str, offer: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+    pub(super) fn take_replay(
+        &mut self,
+        name: &str,
+        offer: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) -> OfferAnswer {
+        if !self.sinks.ack_groups.accepts_acks {
+            return OfferAnswer::Full;
+        }
         let mut tasks = Vec::new();
         for (hop, onward) in self.ways_of_replay(name, offer, turn) {
             let subject =
@@ -197,11 +219,17 @@ impl Bus {
             task.onward = onward;
             tasks.push(task);
         }
-        !tasks.is_empty() && self.sinks.keep_all(tasks, turn)
+        if tasks.is_empty() {
+            OfferAnswer::Unwanted
+        } else if self.sinks.keep_all(tasks, turn) {
+            OfferAnswer::Taken
+        } else {
+            OfferAnswer::Full
+        }
     }
 
     fn ways_of_replay(&mut self, name: &str, offer: &Message<'_>, turn: &mut Turn<'_>) -> Vec<(Hop, Onward)> {
-        if name.starts_with(RESERVED_GROUPS) || !self.sinks.ack_groups.accepts_acks {
+        if name.starts_with(RESERVED_GROUPS) {
             return Vec::new();
         }
         let first = Hop::first(offer.publication.account, offer.subject, offer.publication.reply);
@@ -215,7 +243,9 @@ impl Bus {
             turn.charge(match_set.walk_steps());
             let source = Source { is_imported: hop.is_stream, ..*offer.publication.source() };
             let leads_on = |peer: &PeerInterest| {
-                (peer.acknowledges || peer.link.shares_work()) && source.reaches(peer, &hop.subject)
+                (peer.acknowledges || peer.link.shares_work())
+                    && source.reaches(peer, &hop.subject)
+                    && offer.publication.payload.bytes().len() <= peer.link.payload_bytes_max
             };
             let onward = match match_set.group(name) {
                 Some(_) => Onward::No,

@@ -11,6 +11,19 @@ use ringbolt_streams::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// The answer of another shard or server to the offer of an ack group's message.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum OfferAnswer {
+    /// The receiver now owns the message.
+    Taken,
+    /// The receiver has no eligible member.
+    Unwanted,
+    /// The receiver has no capacity.
+    Full,
+    /// The receiver has no free member for the message.
+    Busy,
+}
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Note {
     /// A link's shard sends these to all shards, in this order.
@@ -30,7 +43,7 @@ pub enum Note {
     OfferAnswered {
         link: LinkId,
         task: u64,
-        is_taken: bool,
+        answer: OfferAnswer,
     },
     /// A shard in lame duck mode has closed its last client.
     Emptied,

@@ -12,7 +12,7 @@ pub enum DeadLetterReason {
     Rejected,
     /// Several different members failed the message.
     Poison,
-    /// There was no subscriber, and the publisher asked for a dead letter in that case.
+    /// There was no subscriber, and the publisher asked for a dead letter. Or a replay found no way.
     Unroutable,
 }
 

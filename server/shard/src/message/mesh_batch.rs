@@ -6,13 +6,13 @@
 use super::mesh_run::{MeshRun, RunFormat, SPAN_BYTES, write_spans};
 use super::{HeaderOptions, Message, Payload, Publication};
 use crate::base::ids::{AccountId, ConnectionId, PublisherId, StreamTarget};
+use crate::cluster::notes::OfferAnswer;
 use crate::monitoring::latency::ShortTime;
 use crate::router::subjects::SubjectId;
 use bytes::Bytes;
 use ringbolt_protocol::command::Flags;
 use ringbolt_protocol::nats::Span;
 use ringbolt_streams::StreamId;
-use serde::{Deserialize, Serialize};
 
 /// Records for another shard. The struct is one cache line, so a hop moves only that and the ring's index.
 #[derive(Debug, Default)]
@@ -179,19 +179,6 @@ impl Record<'_> {
             | Record::Fence => false,
         }
     }
-}
-
-/// The response to an offer.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum OfferAnswer {
-    /// The receiver now owns the message.
-    Taken,
-    /// The receiver has no eligible member.
-    Unwanted,
-    /// The receiver has no capacity.
-    Full,
-    /// The receiver has no free member for the message.
-    Busy,
 }
 
 /// A decoded record.

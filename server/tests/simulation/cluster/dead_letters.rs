@@ -265,7 +265,8 @@ fn a_replayed_job_outlasts_a_member_in_another_region_that_leaves_before_it_arri
         world.stall_interest(false);
         world.run(SECOND);
         let member = world.client(2, "", "SUB job g;ack;prefetch=1 1\r\n");
-        assert_eq!(drain(&mut world, member) + world.take_dead_letters(0).len(), 3);
+        let done = drain(&mut world, member);
+        assert_eq!(done + (0..4).map(|host| world.take_dead_letters(host).len()).sum::<usize>(), 3);
         assert_no_job_is_held(&mut world, 4);
     }
 }
@@ -344,6 +345,79 @@ fn a_replay_fills_no_group_of_an_importing_account() {
             replay_all_to(&mut world, (from, "A"), 7, &["B"]);
         }
         assert_no_job_is_held(&mut world, 8);
+    }
+}
+
+#[test]
+fn a_replayed_job_that_a_farther_link_cannot_carry_is_a_dead_letter_again() {
+    for mut world in World::each(2) {
+        let mut denying = leaf(hub(1), 2);
+        denying.leaf_remotes[0].deny_exports = vec!["jobs.denied".to_owned()];
+        world.start(2, &hub(2));
+        world.payload_bytes_max = 32 << 10;
+        world.start(1, &denying);
+        world.start(0, &leaf(hub(0), 1));
+        world.run(2 * SECOND);
+        let large = "x".repeat(24 << 10);
+        let jobs = [("jobs.denied", "denied"), ("jobs.a", &large), ("jobs.a", "fits")]
+            .map(|(subject, body)| publish(subject, "Ringbolt-Unroutable: dead-letter", body));
+        world.client(0, "", &jobs.concat());
+        let member = world.client(2, "", "SUB jobs.* g;ack;prefetch=1 1\r\n");
+        world.run(SECOND);
+        for delivered in [1, 0] {
+            world.replay_dead_letters(0);
+            assert_eq!(drain(&mut world, member), delivered);
+            assert_no_job_is_held(&mut world, 3);
+        }
+        assert_eq!(world.take_dead_letters(0).len(), 2);
+    }
+}
+
+#[test]
+fn a_group_with_two_imports_of_a_replayed_job_gets_it_once_through_each() {
+    for (mut world, shards) in World::each(2).zip([1, 3]) {
+        (world.shards_min, world.shards_max) = (shards, shards);
+        world.access = accounts(&["A", "B"]);
+        world.access.auth_plaintext = true;
+        import_jobs(&mut world, 2);
+        let (pattern, mapping) = ("*.a".into(), Mapping::Prefix("other".to_owned()));
+        let second = AccountLink { pattern, mapping, ..world.access.links[0].clone() };
+        world.access.links.push(second);
+        two_regions(&mut world, |host, _| hub(host));
+        for pending in 1..4 {
+            world.client(0, "A", &publish("jobs.a", "Ringbolt-Unroutable: dead-letter", "").repeat(5));
+            let join = format!("SUB *.a g;ack;prefetch=1;pending={pending} 1\r\nSUB other.> g;ack 2\r\n");
+            let member = world.client(2, "B", &join);
+            world.run(SECOND);
+            world.replay_dead_letters(0);
+            assert_eq!(drain(&mut world, member), 10);
+            world.close(member);
+            world.run(SECOND);
+        }
+    }
+}
+
+#[test]
+fn groups_of_one_name_in_two_accounts_share_replayed_jobs_as_they_share_new_ones() {
+    for mut world in World::each(2) {
+        world.access = accounts(&["A", "B"]);
+        world.access.auth_plaintext = true;
+        import_jobs(&mut world, 2);
+        two_regions(&mut world, |host, _| hub(host));
+        let jobs = publish("jobs.a", "Ringbolt-Unroutable: dead-letter", "").repeat(5);
+        for (exporter, importer) in [(0, 0), (0, 1), (1, 0), (1, 1), (1, 2), (2, 1), (2, 2), (2, 3), (3, 2)] {
+            let publisher = world.client(0, "A", &jobs);
+            let members = [(exporter, "A"), (importer, "B")]
+                .map(|(host, user)| world.client(host, user, "SUB jobs.* g;ack;prefetch=1 1\r\n"));
+            world.run(SECOND);
+            world.replay_dead_letters(0);
+            let replayed: usize = members.iter().map(|&member| drain(&mut world, member)).sum();
+            world.say(publisher, &jobs);
+            let published: usize = members.iter().map(|&member| drain(&mut world, member)).sum();
+            assert_eq!(replayed, published, "on n{exporter} and n{importer}");
+            members.into_iter().for_each(|member| world.close(member));
+            world.run(SECOND);
+        }
     }
 }
 

@@ -190,6 +190,16 @@ fn a_member_in_memory_takes_its_pending_and_reserve_along_when_it_leaves() {
 }
 
 #[test]
+fn a_member_in_memory_inherits_no_pending_below_the_default() {
+    let mut site = one_shard();
+    let visitor = site.add(";pending=1");
+    site.add(";prefetch=1");
+    site.close(visitor);
+    site.run(SECOND);
+    assert_eq!(site.offer(9), 9);
+}
+
+#[test]
 fn another_balance_in_memory_is_refused_while_a_member_states_the_old_one() {
     let mut site = one_shard();
     let old = site.add(";balance=least");

@@ -59,7 +59,7 @@ fn invalid_input_is_logged_and_closes_only_its_link() {
 
 #[test]
 fn frames_with_random_arguments_harm_nobody() {
-    const WORDS: [&str; 20] = [
+    const WORDS: [&str; 21] = [
         "_GR_.aaaaaa.bbbbbb.s",
         "_GR_.aaaaaa.bbbbbb.$JS.ACK.a.b.1.2.3.4.5@t",
         "s",
@@ -78,6 +78,7 @@ fn frames_with_random_arguments_harm_nobody() {
         "$RB.offer 0.1 65535",
         "$RB.taken 0.0",
         "$RB.refused",
+        "$RB.unwanted 0.1",
         "$JS.ACK.a.b.1.2.3.4.5@t",
         "$JS.ACK.a.b.1.2.3.4.5@",
     ];

@@ -122,7 +122,7 @@ impl Bus {
                 links.directory.remove(&link);
                 self.accounts.shared_index.iter().for_each(|view| view.remove_link(link));
             }
-            Note::OfferAnswered { link, task, is_taken } => self.sinks.close_offer(link, task, is_taken),
+            Note::OfferAnswered { link, task, answer } => self.sinks.close_offer(link, task, answer, turn),
             Note::StreamsStarted => links.have_streams_started = true,
             Note::StreamsKnown => links.knows_all_streams = true,
             Note::StreamsListed(link) => {

@@ -5,7 +5,8 @@
 //! message until it is taken, so a link that breaks in between duplicates it.
 //!
 //! `$RB.replay` offers a replayed dead letter to a server that only leads to members. It alone crosses
-//! gateways, and is answered on the connection that it came by.
+//! gateways, and is answered on the connection that it came by. It alone may get the answer
+//! `$RB.unwanted TICKET`, which means that no link of that server can carry it to a member.
 
 use super::outbound::Relay;
 use crate::ack_groups::hand_over::Taker;
@@ -17,15 +18,16 @@ use crate::bus::ack_exchange::AckExchange;
 use crate::bus::fan_out::FanOut;
 use crate::bus::sinks::Sinks;
 use crate::cluster::link::{Link, LinkId};
-use crate::cluster::notes::Note;
+use crate::cluster::notes::{Note, OfferAnswer};
 use crate::collections::slot_map::Key;
 use crate::event::turn::Turn;
-use crate::message::mesh_batch::{MeshPublish, OfferAnswer, Recipient, Routing};
+use crate::message::dead_letter_reason::DeadLetterReason;
+use crate::message::mesh_batch::{MeshPublish, Recipient, Routing};
 use crate::message::origin::Origin;
-use crate::message::retained::{Cause, Onward, Task, TaskId};
+use crate::message::retained::{Cause, Onward, State, Task, TaskId};
 use crate::message::source::Source;
 use crate::message::{Message, Publication};
-use crate::router::PeerInterest;
+use crate::router::{MatchSet, PeerInterest};
 
 const OFFER: &str = "$RB.offer";
 /// These replace the first word if the sender has members, but they fail.
@@ -34,8 +36,11 @@ const BACKLOG: &str = "$RB.backlog";
 /// This one is followed by a fifth word: the shard that has announced a free slot.
 const IDLE: &str = "$RB.idle";
 const REPLAY: &str = "$RB.replay";
-const TAKEN: &str = "$RB.taken";
-const REFUSED: &str = "$RB.refused";
+const ANSWERS: [(&str, OfferAnswer); 3] = [
+    ("$RB.taken", OfferAnswer::Taken),
+    ("$RB.refused", OfferAnswer::Full),
+    ("$RB.unwanted", OfferAnswer::Unwanted),
+];
 
 /// An offer or its answer can be dropped under overload. After this time the offer counts as refused.
 const ANSWER_NANOS_MAX: u64 = 30_000_000_000;
@@ -43,16 +48,16 @@ const ANSWER_NANOS_MAX: u64 = 30_000_000_000;
 const RECALL_DIVISOR: u64 = 16;
 
 impl FanOut<'_> {
-    /// Offers a retained message to one of the servers that have `members` of its group.
+    /// Offers a retained message to one of the servers that have members of its group.
     pub fn offer_to_peer(
         &mut self,
-        members: &[PeerInterest],
+        (match_set, name): (&MatchSet, &str),
         (task, &Task { group, onward, .. }, cause): (TaskId, &Task, Option<Cause>),
         message: &Message<'_>,
         turn: &mut Turn<'_>,
     ) -> Taker {
+        let members = match_set.peers.of(Some(name));
         turn.charge(members.len());
-        let name = members.first().and_then(|peer| peer.group.as_deref()).unwrap_or_default();
         let onward = if cause.is_none() { onward } else { Onward::No };
         let leads_on = |peer: &PeerInterest| {
             peer.acknowledges
@@ -63,6 +68,7 @@ impl FanOut<'_> {
             (peer.link.shares_work() || leads_on(peer))
                 && (is_direct || cause.is_none())
                 && Source::LOCAL.reaches(peer, message.subject)
+                && message.publication.payload.bytes().len() <= peer.link.payload_bytes_max
                 && !self.sinks.links.offers.contains(peer.link.id, task)
         };
         let mut able: Vec<&PeerInterest> = members.iter().filter(is_able).collect();
@@ -79,8 +85,12 @@ impl FanOut<'_> {
         }
         let key = super::choice::balancing_key(name, message, turn);
         let Some(link) = self.choose_peer(able, group, key, turn) else { return Taker::Later };
+        // A plain offer would miss a group of the same name in an importing account.
+        let has_importers = match_set.is_exported
+            && onward == Onward::ToAll
+            && members.iter().any(|peer| peer.link.id == link.id && leads_on(peer));
         let verb = match cause {
-            None if sites.is_some_and(|sites| !sites.contains(&Some(link.id))) => REPLAY,
+            None if has_importers || sites.is_some_and(|sites| !sites.contains(&Some(link.id))) => REPLAY,
             None => OFFER,
             Some(Cause::Retry) => RETRY,
             Some(_) => BACKLOG,
@@ -168,11 +178,12 @@ impl Sinks {
         &mut self,
         (link, account): (LinkId, AccountId),
         ticket: &str,
-        is_taken: bool,
+        answer: OfferAnswer,
         turn: &mut Turn<'_>,
     ) {
         let Some(link) = self.links.directory.get(&link).cloned() else { return };
-        let queues = format!("{} {ticket}", if is_taken { TAKEN } else { REFUSED });
+        let (verb, _) = ANSWERS.into_iter().find(|&(_, own)| own == answer).expect("links have this answer");
+        let queues = format!("{verb} {ticket}");
         // Permissions exempt this subject.
         let answer =
             Message { subject: "_R_.offer", publication: &Publication { account, ..Publication::EMPTY } };
@@ -180,10 +191,17 @@ impl Sinks {
         fan_out.send_on(&link, queues.as_bytes(), &answer, turn);
     }
 
-    pub(super) fn close_offer(&mut self, link: LinkId, task: TaskId, is_taken: bool) {
+    pub(super) fn close_offer(
+        &mut self,
+        link: LinkId,
+        task: TaskId,
+        answer: OfferAnswer,
+        turn: &mut Turn<'_>,
+    ) {
         let Some(offer) = self.links.offers.remove(link, task) else { return };
         let ack_groups = &mut self.ack_groups;
         let was_idle = ack_groups.sharing.offers.contains_key(&task);
+        let (is_taken, has_no_way) = (answer == OfferAnswer::Taken, answer == OfferAnswer::Unwanted);
         let refusal = if was_idle { OfferAnswer::Busy } else { OfferAnswer::Full };
         let answer = if is_taken { OfferAnswer::Taken } else { refusal };
         if offer.is_recalled {
@@ -196,6 +214,10 @@ impl Sinks {
             ack_groups.unsettled = true;
         }
         ack_groups.offer_answered(Target::Peer(link), task, answer);
+        let is_replay = |own: &Task| own.onward != Onward::No && own.state == State::Waiting;
+        if has_no_way && ack_groups.tasks.get(&task).is_some_and(|own| is_replay(own)) {
+            ack_groups.give_up(task, DeadLetterReason::Unroutable, turn);
+        }
     }
 
     /// Takes back the offers that will get no answer, or none before this server has stopped.
@@ -205,7 +227,7 @@ impl Sinks {
             let is_closed = !self.links.directory.contains_key(&link);
             let nanos = if is_closed { 0 } else { ANSWER_NANOS_MAX };
             for task in self.links.offers.open_for(link, nanos, turn) {
-                self.close_offer(link, task, false);
+                self.close_offer(link, task, OfferAnswer::Full, turn);
             }
             if is_closed {
                 self.links.offers.forget(link);
@@ -260,7 +282,8 @@ impl AckExchange<'_> {
                 None => self.take_over(offer, turn) == OfferAnswer::Taken,
                 Some(cause) => self.adopt(offer, cause, Default::default(), turn).is_ok(),
             };
-        self.sinks.send_answer((link, account), ticket, is_taken, turn);
+        let answer = if is_taken { OfferAnswer::Taken } else { OfferAnswer::Full };
+        self.sinks.send_answer((link, account), ticket, answer, turn);
     }
 }
 
@@ -269,9 +292,10 @@ impl Bus {
     #[cold]
     pub fn receive_offer_answer(&mut self, link: LinkId, queues: &[u8], turn: &mut Turn<'_>) -> Option<()> {
         let (verb, ticket) = str::from_utf8(queues).ok()?.split_once(' ')?;
-        let (shard, task) = read_ticket(ticket).filter(|_| verb == TAKEN || verb == REFUSED)?;
+        let (_, answer) = ANSWERS.into_iter().find(|&(own, _)| own == verb)?;
+        let (shard, task) = read_ticket(ticket)?;
         turn.charge(RETAIN_STEPS);
-        let note = Note::OfferAnswered { link, task, is_taken: verb == TAKEN };
+        let note = Note::OfferAnswered { link, task, answer };
         (usize::from(shard) < self.limits().shards).then(|| self.tell_shard(shard, note, turn))
     }
 
@@ -291,8 +315,8 @@ impl Bus {
         let (publication, name) =
             (Publication { deliveries: words.next()?.parse().ok()?, ..*publication }, words.next()?);
         if verb == REPLAY {
-            let is_taken = self.take_replay(name, &Message { publication: &publication, ..*offer }, turn);
-            self.sinks.send_answer((link.id, publication.account), ticket, is_taken, turn);
+            let answer = self.take_replay(name, &Message { publication: &publication, ..*offer }, turn);
+            self.sinks.send_answer((link.id, publication.account), ticket, answer, turn);
             return Some(());
         }
         let named = words.next().and_then(|word| word.parse().ok());
