@@ -108,12 +108,14 @@ class Load:
         self.tasks = Tasks()
         self.writers: list[asyncio.Task[None]] = []
         self.readers: list[asyncio.Task[None]] = []
+        self.clients: list[Client] = []
 
     async def start(self, nodes: list[Node], tasks: asyncio.TaskGroup) -> None:
         await eventually(workload.create, nodes[0].client, len(nodes))
         await self.tasks.set_up(nodes[0].client)
         for node in nodes:
             client = await workload.connect(node.url)
+            self.clients.append(client)
             bucket = await eventually(client.jetstream(timeout=workload.TIMEOUT).key_value, "B")
             self.writers.append(tasks.create_task(self.record.use_bucket(node.name, bucket)))
             self.writers.append(tasks.create_task(self.record.publish(node.name, client)))
@@ -149,6 +151,9 @@ class Load:
             await eventually(is_consumed)
             assert copies[-1] == copies[0], f"the replicas of {node.name} and {nodes[0].name} differ"
             await self.tasks.verify(node)
+        # A client that is reconnecting can outlast its cancellation, and the program would never end.
+        for client in self.clients:
+            await client.close()
         return copies[0]
 
     async def read_replica(self, node: Node, stream: str) -> workload.Contents:
