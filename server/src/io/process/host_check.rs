@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 /// Threads of every server: log, admin, pinning, purge, TLS watch, and four for the control plane.
 const THREADS_BASE: usize = 9;
 /// What a start takes besides the receive buffers: for the process, for each shard, and for each mesh link.
-const MEMORY_BYTES_BASE: usize = 12 << 20;
+const MEMORY_BYTES_BASE: usize = 16 << 20;
 const MEMORY_BYTES_PER_SHARD: usize = 1 << 20;
 const MEMORY_BYTES_PER_LINK: usize = 2 << 10;
 /// A stack with its guard, and the allocator's pages of a thread.
