@@ -1,6 +1,6 @@
 //! Tasks that write output and their viewers, beside plain publishes to a stream.
 
-use super::requests::{JOBS, Requests, accept, header, receive, task_of};
+use super::requests::{JOBS, Requests, accept, header, number_of, receive, task_of};
 use crate::client::{Client, Load, Session, unexpected};
 use crate::dialect::Message;
 use crate::histogram::new_histogram;
@@ -28,10 +28,14 @@ pub struct Task<'r> {
     lengths: String,
     /// When the request that is under way was due, and when it was sent.
     pending: Option<(u64, u64)>,
-    /// Chunks that were confirmed, those of earlier runs among them, and those that the viewer has.
+    /// The number of that request.
+    request: u64,
+    /// Chunks that were confirmed, and those that the viewer has.
     written: usize,
-    before_run: usize,
     viewed: usize,
+    /// The chunks of earlier runs. They are counted at the run's first write, because the server confirms
+    /// those of the run before until then.
+    before_run: Option<usize>,
     cursor: String,
 }
 
@@ -74,27 +78,10 @@ pub fn start<'r>(
     chunk_bytes: usize,
 ) -> Result<Vec<Task<'r>>, String> {
     (0..count).for_each(|number| requests.submit(number, b"", &mut client.session));
-    let lengths = if gather > 1 { vec![chunk_bytes.to_string(); gather].join(",") } else { String::new() };
     let mut tasks = Vec::new();
     receive(client, 2 * count, |message, session| {
         if message.subscription == JOBS {
-            let id = header(message, ID)?;
-            tasks.push(Task {
-                requests,
-                index: tasks.len(),
-                id: id.to_owned(),
-                connection: session.selected(),
-                run: header(message, RUN)?.to_owned(),
-                plain_subject: format!("{plain}.{id}"),
-                chunk_bytes,
-                payload: vec![b'x'; chunk_bytes * gather],
-                lengths: lengths.clone(),
-                pending: None,
-                written: 0,
-                before_run: 0,
-                viewed: 0,
-                cursor: String::new(),
-            });
+            tasks.push(Task::new(requests, tasks.len(), plain, gather, chunk_bytes, message, session)?);
         }
         Ok(true)
     })?;
@@ -241,19 +228,59 @@ fn stamp(task: usize, chunk: usize) -> [u8; 16] {
     (((task as u128) << 64) | chunk as u128).to_be_bytes()
 }
 
-impl Task<'_> {
+/// The number of a chunk, by its stamp.
+fn number_in(chunk: &[u8]) -> Option<usize> {
+    chunk.first_chunk().map(|&stamp| u128::from_be_bytes(stamp) as usize)
+}
+
+impl<'r> Task<'r> {
+    fn new(
+        requests: &'r Requests<'r>,
+        index: usize,
+        plain: &str,
+        gather: usize,
+        chunk_bytes: usize,
+        job: &Message<'_>,
+        session: &Session,
+    ) -> Result<Self, String> {
+        let id = header(job, ID)?;
+        Ok(Task {
+            requests,
+            index,
+            id: id.to_owned(),
+            connection: session.selected(),
+            run: header(job, RUN)?.to_owned(),
+            plain_subject: format!("{plain}.{id}"),
+            chunk_bytes,
+            payload: vec![b'x'; chunk_bytes * gather],
+            lengths: if gather > 1 { vec![chunk_bytes.to_string(); gather].join(",") } else { String::new() },
+            pending: None,
+            request: 0,
+            written: 0,
+            viewed: 0,
+            before_run: None,
+            cursor: String::new(),
+        })
+    }
+
     /// Writes the chunks behind the confirmed ones, or publishes as many bytes.
     fn send(&mut self, is_plain: bool, due: u64, session: &mut Session) -> Result<(), String> {
         self.pending = Some((due, session.select(self.connection).now));
+        self.request = self.requests.next_number();
         if is_plain {
             self.requests.send(&self.plain_subject, self.index, &[], &self.payload, session);
             return Ok(());
         }
         self.requests.take_room(self.payload.len() + self.lengths.len())?;
+        let before_run = *self.before_run.get_or_insert_with(|| {
+            // The viewer may have a chunk whose confirmation was lost.
+            self.written = self.written.max(self.viewed);
+            self.written
+        });
         for (number, chunk) in (self.written..).zip(self.payload.chunks_mut(self.chunk_bytes)) {
             chunk[..16].copy_from_slice(&stamp(self.index, number));
         }
-        let first = (self.written - self.before_run).to_string();
+        let first = (self.written - before_run).to_string();
         let fields = [(ID, self.id.as_str()), (RUN, &self.run), (CHUNK, &first), (LENGTHS, &self.lengths)];
         self.requests.ask(Verb::Write, self.index, &fields, &self.payload, session);
         Ok(())
@@ -262,7 +289,8 @@ impl Task<'_> {
     /// Returns when the request was due.
     fn confirm(&mut self, is_plain: bool, answer: &Message<'_>) -> Result<u64, String> {
         check_uncut(answer)?;
-        let (due, _) = self.pending.take().ok_or_else(|| unexpected("no second answer", answer))?;
+        let awaited = self.pending.take_if(|_| number_of(answer) == Some(self.request));
+        let (due, _) = awaited.ok_or_else(|| unexpected("no late or second answer", answer))?;
         self.written += if is_plain { 0 } else { self.payload.len() / self.chunk_bytes };
         Ok(due)
     }
@@ -270,21 +298,22 @@ impl Task<'_> {
     /// Takes a job if it is its own, which the server delivers again when the worker is lost.
     fn run_again(&mut self, job: &Message<'_>, session: &Session) -> Result<(), String> {
         if header(job, ID)? == self.id {
-            // The viewer may have a chunk whose confirmation was lost.
-            self.written = self.written.max(self.viewed);
             (self.connection, self.run) = (session.selected(), header(job, RUN)?.to_owned());
-            (self.before_run, self.viewed) = (self.written, self.written);
+            self.before_run = None;
         }
         Ok(())
     }
 
     fn view(&mut self, answer: &Message<'_>) -> Result<(), String> {
         check_uncut(answer)?;
-        // A drill goes on behind chunks that are wrong.
         header(answer, CURSOR)?.clone_into(&mut self.cursor);
         for chunk in answer.payload.chunks(self.chunk_bytes) {
             if chunk.len() < self.chunk_bytes || !chunk.starts_with(&stamp(self.index, self.viewed)) {
-                return Err(unexpected(&format!("chunk {} of task {}", self.viewed, self.id), answer));
+                let fault = unexpected(&format!("chunk {} of task {}", self.viewed, self.id), answer);
+                // A drill goes on behind chunks that are wrong, as its cursor does.
+                let last = answer.payload.chunks(self.chunk_bytes).last().and_then(number_in);
+                self.viewed = last.map_or(self.viewed, |number| number.saturating_add(1));
+                return Err(fault);
             }
             self.viewed += 1;
         }
@@ -294,5 +323,96 @@ impl Task<'_> {
     fn poll(&self, session: &mut Session) {
         let fields = [(ID, self.id.as_str()), (CURSOR, &self.cursor), (WAIT, "60s")];
         self.requests.ask(Verb::Output, self.index, &fields, b"", session);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::{Endpoint, Layout, Life, Place};
+    use crate::dialect::Dialect;
+    use crate::tasks::jobs::{Queue, Setup};
+    use crate::tasks::requests::Progress;
+    use crate::transport::Transport;
+    use ringbolt_ring::Address;
+
+    /// Runs a test with a task whose client never connects.
+    fn with_task(test: impl FnOnce(&mut Task<'_>, &mut Session)) {
+        let (address, transport) = (Address::Unix("unused".into()), Transport::default());
+        let nodes = vec![Endpoint { address, dialect: Dialect::Nats, transport, prefix: "p".into() }];
+        let layout = Layout { nodes, places: vec![Place::default(); 2], life: Life::Lone, drivers: 1 };
+        let session = &mut Client::new(layout).expect("a client").session;
+        let setup = Setup {
+            queue: Queue::Tasks,
+            workers: Vec::new(),
+            publishers: 1,
+            prefetch: 1,
+            has_results: false,
+            own: "own".into(),
+            jobs: String::new(),
+            submissions: String::new(),
+            group: None,
+            pull: String::new(),
+            results: String::new(),
+            tenant: None,
+        };
+        let progress = Progress::default();
+        let requests = Requests::new(&setup, "p", &progress, session);
+        test(&mut Task::new(&requests, 0, "p", 1, 16, &job(RUNS[0]), session).expect("a job"), session);
+    }
+
+    const RUNS: [&[u8]; 2] =
+        [b"NATS/1.0\r\nTask-Id: a\r\nTask-Run: 1\r\n\r\n", b"NATS/1.0\r\nTask-Id: a\r\nTask-Run: 2\r\n\r\n"];
+
+    fn job(headers: &[u8]) -> Message<'_> {
+        Message { subscription: JOBS, headers, ..Message::default() }
+    }
+
+    /// Returns the reply subject of the write, and the number of its chunk in the run.
+    fn write(task: &mut Task<'_>, session: &mut Session) -> (String, String) {
+        task.send(false, 0, session).expect("room");
+        let sent = String::from_utf8_lossy(&std::mem::take(session.out())).into_owned();
+        let word_after = |text: &str| sent.split_once(text)?.1.split_whitespace().next().map(str::to_owned);
+        word_after(&Verb::Write.subject("own")).zip(word_after(&format!("{CHUNK}:"))).expect("a write")
+    }
+
+    fn confirm(task: &mut Task<'_>, reply: &str) -> Result<u64, String> {
+        task.confirm(false, &Message { subject: reply.as_bytes(), ..Message::default() })
+    }
+
+    fn view(task: &mut Task<'_>, chunks: &[usize]) -> Result<(), String> {
+        let payload = Vec::from_iter(chunks.iter().flat_map(|&chunk| stamp(0, chunk)));
+        let headers = format!("NATS/1.0\r\n{CURSOR}: c\r\n\r\n");
+        task.view(&Message { headers: headers.as_bytes(), payload: &payload, ..Message::default() })
+    }
+
+    #[test]
+    fn a_run_begins_at_its_first_chunk_if_its_job_overtakes_a_confirmation() {
+        with_task(|task, session| {
+            let (reply, _) = write(task, session);
+            task.run_again(&job(RUNS[1]), session).expect("a job");
+            confirm(task, &reply).expect("it is awaited");
+            assert_eq!(write(task, session).1, "0");
+        });
+    }
+
+    #[test]
+    fn a_late_confirmation_does_not_count_for_the_next_write() {
+        with_task(|task, session| {
+            let (given_up, _) = write(task, session);
+            task.run_again(&job(RUNS[1]), session).expect("a job");
+            write(task, session);
+            confirm(task, &given_up).expect_err("it is late");
+            assert_eq!(write(task, session).1, "0");
+        });
+    }
+
+    #[test]
+    fn a_viewer_goes_on_behind_a_repeated_chunk() {
+        with_task(|task, _| {
+            view(task, &[0]).expect("the first chunk");
+            view(task, &[0, 1]).expect_err("it is repeated");
+            view(task, &[2]).expect("the next chunk");
+        });
     }
 }

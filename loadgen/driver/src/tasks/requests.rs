@@ -1,7 +1,7 @@
 //! Requests of the task protocol, on a worker's and a caller's connection to each shard.
 
 use super::jobs::Setup;
-use crate::client::{Client, Listener, Session, token, unexpected};
+use crate::client::{Client, Listener, Session, number, token, unexpected};
 use crate::dialect::Message;
 use ringbolt_protocol::headers;
 use ringbolt_protocol::nats::client::encode;
@@ -53,6 +53,11 @@ impl<'s> Requests<'s> {
         session.selected() >= self.workers
     }
 
+    /// What [`number_of`] will find in the answer to the next request.
+    pub fn next_number(&self) -> u64 {
+        self.count.get() + 1
+    }
+
     /// [`task_of`] finds `task` in the answer. Empty fields are left out.
     pub fn send(
         &self,
@@ -62,7 +67,7 @@ impl<'s> Requests<'s> {
         payload: &[u8],
         session: &mut Session,
     ) {
-        self.count.set(self.count.get() + 1);
+        self.count.set(self.next_number());
         let (prefix, number) = (self.prefix, self.count.get());
         let reply = format!("{prefix}.own.{}.{number}.{task}", session.selected());
         let mut block = Vec::new();
@@ -133,6 +138,10 @@ pub fn task_id(own: &str, task: usize) -> String {
 
 pub fn task_of(answer: &Message<'_>) -> Result<usize, String> {
     token(answer.subject).map(|task| task as usize).ok_or_else(|| unexpected("a response", answer))
+}
+
+pub fn number_of(answer: &Message<'_>) -> Option<u64> {
+    number(answer.subject.rsplit(|&byte| byte == b'.').nth(1)?)
 }
 
 pub fn header<'a>(message: &Message<'a>, name: &str) -> Result<&'a str, String> {
