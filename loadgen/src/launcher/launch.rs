@@ -340,8 +340,31 @@ fn write_file(folder: &Path, text: &str) -> Result<PathBuf, String> {
 }
 
 /// A port nobody listens on now.
+///
+/// A closed connection stays on it in TIME_WAIT for a minute. So the kernel chooses it for no other socket,
+/// such as a listener of the node that starts first, while a server that names it can still listen.
 pub(super) fn free_address() -> Result<SocketAddr, String> {
-    TcpListener::bind(ANY_LOCAL_PORT)
-        .and_then(|listener| listener.local_addr())
-        .map_err(|error| format!("no free port: {error}"))
+    let reserve = |listener: TcpListener| {
+        let address = listener.local_addr()?;
+        let _client = TcpStream::connect(address)?;
+        // The end that closes first is the one that waits.
+        drop(listener.accept()?);
+        Ok(address)
+    };
+    TcpListener::bind(ANY_LOCAL_PORT).and_then(reserve).map_err(|error| format!("no free port: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn a_free_address_is_kept_for_its_server() {
+        let addresses = BTreeSet::from_iter((0..500).map(|_| free_address().expect("a port")));
+        assert_eq!(addresses.len(), 500, "a port was given away twice");
+        for address in addresses {
+            TcpListener::bind(address).expect("a server can listen on it");
+        }
+    }
 }
