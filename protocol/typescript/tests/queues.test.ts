@@ -173,21 +173,52 @@ test("no confirmed job is lost when the leader is killed", async (t) => {
   await eventually(() => done.size === 40);
 });
 
-test("a worker that has rejoined without a leader reports a later refusal, and another goes on", async (t) => {
-  const [node, ...others] = await startCluster(t);
-  const { nc, bus, errors } = await node.connect({ ignoreClusterUpdates: true });
-  const options = { group: "g", durable: true, replicas: 3 } as const;
-  await bus.queue("jobs", { ...options, wait: 600_000 }).work(() => undefined);
-  const queue = bus.queue<number, number>("jobs", options);
-  await queue.work((job) => job.data);
-  nc.subscribe("jobs", { queue: "g;ack;durable;wait=30s;declare;update" }).unsubscribe();
-  await nc.flush();
-  await Promise.all(others.map((other) => other.kill()));
-  await sleep(3000);
-  await Promise.all([nextStatus(nc, "reconnect"), nc.reconnect()]);
-  await sleep(3000);
-  assert.equal(errors.length, 0);
-  await Promise.all(others.map((other) => other.start()));
-  await eventually(() => errors.some(({ message }) => message.includes("has wait=30s, not wait=10m0s")));
-  assert.equal(await queue.request(7, { timeout: 60_000 }), 7);
+for (const when of ["alone", "while others join"]) {
+  test(`a worker that has rejoined without a leader reports a later refusal ${when}`, async (t) => {
+    const [node, ...others] = await startCluster(t);
+    const { nc, bus, errors } = await node.connect({ ignoreClusterUpdates: true });
+    const options = { group: "g", durable: true, replicas: 3 } as const;
+    await bus.queue("jobs", { ...options, wait: 600_000 }).work(() => undefined);
+    const queue = bus.queue<number, number>("jobs", options);
+    await queue.work((job) => job.data);
+    nc.subscribe("jobs", { queue: "g;ack;durable;wait=30s;declare;update" }).unsubscribe();
+    await nc.flush();
+    await Promise.all(others.map((other) => other.kill()));
+    await sleep(3000);
+    await Promise.all([nextStatus(nc, "reconnect"), nc.reconnect()]);
+    await sleep(3000);
+    assert.equal(errors.length, 0);
+    const done = new AbortController();
+    t.after(() => done.abort());
+    const keepJoining = async (): Promise<void> => {
+      while (when !== "alone" && !done.signal.aborted) {
+        const worker = await queue.work((job) => job.data).catch(() => undefined);
+        await worker?.close();
+      }
+    };
+    const joining = Promise.all([keepJoining(), keepJoining(), keepJoining()]);
+    await Promise.all(others.map((other) => other.start()));
+    await eventually(() => errors.some(({ message }) => message.includes("has wait=30s, not wait=10m0s")));
+    done.abort();
+    await joining;
+    assert.equal(await queue.request(7, { timeout: 60_000 }), 7);
+  });
+}
+
+test("a worker runs its job once while another on its connection is refused", async (t) => {
+  const { bus } = await start(t);
+  const options = { group: "g", durable: true } as const;
+  const queue = bus.queue<number, number>("jobs", { ...options, wait: 30_000 });
+  const attempts: number[] = [];
+  await queue.work(async (job) => {
+    attempts.push(job.attempt);
+    const refused = bus.queue("jobs", { ...options, wait: 600_000 }).work(() => undefined);
+    await assert.rejects(refused, /not wait=10m0s/);
+    // The worker joins again after 5 s.
+    await sleep(job.data === 7 ? 6000 : 0);
+    return job.data;
+  });
+  assert.equal(await queue.request(7, { timeout: 30_000 }), 7);
+  assert.equal(await queue.request(8, { timeout: 30_000 }), 8);
+  assert.deepEqual(attempts, [1, 1]);
 });

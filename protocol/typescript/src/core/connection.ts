@@ -32,11 +32,27 @@ import {
 } from "./time.js";
 import { TransientMap } from "./transient.js";
 
+/** A change of state, or an error that the server sent. */
+export type ConnectionEvent = "connected" | "disconnected" | "closed" | GroupRefusal | Error;
+
 /**
- * A change of state, or an error that the server sent. `refused` means that a durable group has ended a
- * subscription that it had accepted while it had no leader. The server does not say which one.
+ * A durable group has refused a subscription, and the server does not say which one. It may be an old one,
+ * because a group without a leader accepts members and compares their options later.
  */
-export type ConnectionEvent = "connected" | "disconnected" | "closed" | "refused" | Error;
+export class GroupRefusal {
+  readonly #group: string | undefined;
+  /** Whether it cannot be meant for a subscription that waits for its confirmation. */
+  readonly isLate: boolean;
+
+  constructor(text: string, unconfirmed: Subscriber | undefined) {
+    this.#group = /: group "([^"]+)"/.exec(text)?.[1];
+    this.isLate = !unconfirmed || !this.mayConcern(unconfirmed.queue);
+  }
+
+  mayConcern(queue: string | undefined): boolean {
+    return this.#group === undefined || this.#group === queue?.split(";")[0];
+  }
+}
 
 export interface Outgoing {
   subject: string;
@@ -72,7 +88,7 @@ interface Internals {
 }
 
 const SUBSCRIPTION_ERROR = /^(invalid (durable group|queue group)|maximum subscriptions)/i;
-const DURABLE_GROUP_ERROR = /^invalid durable group(?:: group "([^"]+)")?/i;
+const DURABLE_GROUP_ERROR = /^invalid durable group/i;
 const PLAIN_GREETING =
   "nats.js before 3.5 takes addresses from the greeting before TLS, and may send its login to them. " +
   "Connect with ignoreClusterUpdates: true and all nodes in servers, or with tls: { handshakeFirst: true }.";
@@ -335,9 +351,10 @@ export class Connection {
     let isLeaving = false;
     for await (const status of this.nc.status()) {
       if (status.type === "error") {
-        const isLate = isLateRefusal(status.error, this.#unconfirmed);
+        const { message } = status.error;
+        const refusal = DURABLE_GROUP_ERROR.test(message) && new GroupRefusal(message, this.#unconfirmed);
         this.#emit(status.error);
-        if (isLate) this.#emit("refused");
+        if (refusal) this.#emit(refusal);
       } else if (status.type === "ldm") {
         this.dismissedEpoch = this.epoch;
       } else if (["forceReconnect", "staleConnection"].includes(status.type)) {
@@ -385,14 +402,6 @@ export class Connection {
     if (this.closure) this.#timeouts.stop();
     for (const listener of [...this.#listeners]) listener(event);
   }
-}
-
-/** Whether a durable group refuses another subscription than the one that waits for its confirmation. */
-function isLateRefusal({ message }: Error, unconfirmed: Subscriber | undefined): boolean {
-  const match = DURABLE_GROUP_ERROR.exec(message);
-  if (!match) return false;
-  const [, group] = match;
-  return !unconfirmed || (group !== undefined && group !== unconfirmed.queue?.split(";")[0]);
 }
 
 /** The error for an unsafe connection, or for a ringbolt server that is too old. */

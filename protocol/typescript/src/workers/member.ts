@@ -1,7 +1,7 @@
 // A worker's membership of an ack group, from joining to its last job.
 
 import { deferred, type Msg, type Subscription } from "@nats-io/nats-core";
-import type { ConnectionEvent, Subscriber } from "../core/connection.js";
+import { type ConnectionEvent, GroupRefusal, type Subscriber } from "../core/connection.js";
 import { describe, isDenial, RingboltError } from "../core/errors.js";
 import { header } from "../core/headers.js";
 import { ignore, type Limit, limitOf, until, type WaitOptions, within } from "../core/time.js";
@@ -11,6 +11,7 @@ import { Slots } from "./slots.js";
 
 export const CONCURRENCY_MAX = 4096;
 const REJOIN_DELAY = 1000;
+const RECHECK_DELAY = 5000;
 /** How long `close` waits for the handlers of tasks that it has canceled. */
 const HAND_BACK_TIME = 1000;
 
@@ -47,6 +48,7 @@ export class Member implements Worker {
   readonly #stopListening: () => void;
   #subscription: Subscription | undefined;
   #hasJoined = false;
+  #isRecheckDue = false;
   #isDrained = false;
   #failure: Error | undefined;
 
@@ -161,13 +163,25 @@ export class Member implements Worker {
       this.#subscription.unsubscribe();
       this.#subscription = undefined;
       this.#rejoin().catch(ignore);
-    } else if (event === "refused" && this.#role.isDurable && this.#subscription?.isDraining() === false) {
-      this.#replace(this.#subscription).catch(ignore);
+    } else if (event instanceof GroupRefusal && this.#role.isDurable) {
+      if (event.isLate) this.#replace().catch(ignore);
+      else if (event.mayConcern(this.#role.group)) this.#recheck().catch(ignore);
     }
   }
 
+  /** Waits first, because a refused worker tries every second, and the others must not join as often. */
+  async #recheck(): Promise<void> {
+    if (this.#isRecheckDue) return;
+    this.#isRecheckDue = true;
+    await this.#role.connection.sleep(RECHECK_DELAY, { signal: this.#stopping.signal, end: Infinity });
+    this.#isRecheckDue = false;
+    await this.#replace();
+  }
+
   /** Joins again, which shows whether the refusal was meant for this worker. The queue keeps its jobs. */
-  async #replace(subscription: Subscription): Promise<void> {
+  async #replace(): Promise<void> {
+    const subscription = this.#subscription;
+    if (subscription?.isDraining() !== false) return;
     await this.#role.connection.drain(subscription);
     if (this.#subscription !== subscription) return;
     this.#subscription = undefined;
